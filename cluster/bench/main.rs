@@ -29,7 +29,7 @@ const SOCKET_VARIABLE: &str = "SALTERN_BENCH_SOCKET";
 /// The allocator, the same as in `saltern-master`. Thousands of log entries and write batches of
 /// 100 KiB and more are allocated and freed each second, across threads. With the C library's
 /// allocator, that was a third of the cost of storing a job return
-/// (`ops/docs/adr/0010-an-allocator-for-the-master.md`).
+/// (`ops/adr/0010-an-allocator-for-the-master.md`).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

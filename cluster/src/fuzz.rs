@@ -259,7 +259,7 @@ fn fuzz_api_query() {
             ListMine.path()
                 + "?kind=compound&target=G%40os%3ADebian%20and%20web-*&function=network.ip_addrs",
         ),
-        ("fresh", format!("{}?revision=12&consistent=true", ListKeys::PATH)),
+        ("fresh", format!("{}?log_index=12&consistent=true", ListKeys::PATH)),
     ] {
         saltern_wire::keep!("api_query", name, query.as_bytes());
     }

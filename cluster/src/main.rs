@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 /// The master's allocator. Thousands of log entries and write batches of 100 KiB and more are
 /// allocated and freed each second, across threads. With the C library's allocator, that was a
-/// third of the cost of storing a job return (`ops/docs/adr/0010-an-allocator-for-the-master.md`).
+/// third of the cost of storing a job return (`ops/adr/0010-an-allocator-for-the-master.md`).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

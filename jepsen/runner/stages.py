@@ -85,6 +85,7 @@ QUICK = Stage(
         "real security::quotas::a_token_or_webhook_*",
         "real cli::api::token_permissions_*",
         "real cli::salt_workflows::scripts_get_one_json_document_*",
+        "real cli::everyday::*",
         "real cli::runners::runners_read_and_act_*",
         "real cli::python_runners::*_without_salt",
         "real states::python_on_masters::*_without_salt",

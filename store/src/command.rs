@@ -145,7 +145,7 @@ pub enum Command {
     Event(EventCommand),
     /// A change to the webhooks, or an event that one of them sends.
     Webhook(crate::webhook::WebhookCommand),
-    /// A change to the saved commands, which are jobs that operators run by name.
+    /// A change to the saved jobs, which are jobs that operators run by name.
     Saved(SavedCommandChange),
     /// A change that concerns the gateway or stock minions.
     Gateway(crate::gateway::GatewayCommand),
@@ -155,7 +155,7 @@ pub enum Command {
     Clock(crate::clock::ClockCommand),
 }
 
-/// A change to the saved commands.
+/// A change to the saved jobs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum SavedCommandChange {
     /// Saves a command. Refused if its name is taken, unless the request replaces that command.
@@ -163,7 +163,7 @@ pub enum SavedCommandChange {
         /// The command's name, description and job.
         request: Box<saltern_model::saved_command::SaveCommandRequest>,
     },
-    /// Deletes a saved command.
+    /// Deletes a saved job.
     Delete {
         /// The command's name.
         name: String,
@@ -843,7 +843,7 @@ pub enum AuditCommand {
     /// Adds an entry to the audit log, attributed to the operator in [`Proposal::actor`]. Does
     /// nothing if that is `None`.
     Note {
-        /// The name of the action, such as `snapshot.save` or `drill.run`.
+        /// The name of the action, such as `backup.save` or `drill.run`.
         action: String,
         /// A description of the object that the action applied to.
         target: String,

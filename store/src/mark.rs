@@ -21,7 +21,7 @@
 //!
 //! The mark cannot detect the loss of groups that were synced but not yet marked when the machine
 //! died. It also cannot detect that the log and the mark were rolled back together. Only the other
-//! masters can notice those cases (ADR 0039).
+//! masters can notice those cases (ADR 39).
 //!
 //! On a copy-on-write file system (btrfs, ZFS), even overwriting the file needs free space.
 

@@ -1,4 +1,4 @@
-//! The requests of `saltern minion adopt`, which moves a host from its stock minion to a native
+//! The requests of `saltern migrate adopt`, which moves a host from its stock minion to a native
 //! one.
 
 use saltern_wire::crypto::PublicKey;

@@ -72,7 +72,7 @@ pub struct ScheduleStatus {
     /// Whether the schedule has no further occurrence.
     pub has_ended: bool,
     /// Whether the masters' clocks have been set back since the schedule last moved on. It then
-    /// does not run until they have caught up, or until `saltern schedule reset`.
+    /// does not run until they have caught up, or until `saltern automation reset`.
     pub is_ahead: bool,
 }
 

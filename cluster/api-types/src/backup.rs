@@ -16,7 +16,7 @@ pub struct BackupStatus {
     /// The Raft log index of the newest backup. Absent unless the running master process wrote that
     /// backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub revision: Option<LogIndex>,
+    pub log_index: Option<LogIndex>,
     /// The cluster time of the newest backup. Absent unless the running master process wrote that
     /// backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -93,7 +93,8 @@ pub struct GroupedLeftover {
     pub minions: Vec<MinionId>,
 }
 
-/// One distinct state result, and the minions that reported it.
+/// One distinct state result, and the minions that reported it. In its texts, `<id>` and `<host>`
+/// stand for each minion's own id and host name. A diff has the unchanged lines of one minion.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct GroupedChange {
     /// The result of the state.
@@ -135,6 +136,26 @@ impl JobChanges {
     /// Returns the id of the plan, or `None` unless the job is a plan that would change something.
     pub fn plan_with_changes(&self) -> Option<PlanId> {
         self.plan.filter(|_| !self.changes.is_empty())
+    }
+
+    /// Leaves out the results of all minions other than `kept`.
+    pub fn retain_minions(&mut self, kept: &BTreeSet<MinionId>) {
+        let narrow = |minions: &mut Vec<MinionId>| {
+            minions.retain(|minion| kept.contains(minion));
+            !minions.is_empty()
+        };
+
+        self.changes.retain_mut(|change| narrow(&mut change.minions));
+        self.leftovers.retain_mut(|leftover| narrow(&mut leftover.minions));
+        self.missing.retain(|missing| kept.contains(&missing.minion));
+        for minions in [&mut self.unchanged, &mut self.applied_before, &mut self.stock] {
+            narrow(minions);
+        }
+        for by_text in
+            [&mut self.errors, &mut self.faulty, &mut self.commands, &mut self.unsupported_checks]
+        {
+            by_text.retain(|_, minions| narrow(minions));
+        }
     }
 
     /// Returns the minions that have at least one of the changes.

@@ -34,8 +34,8 @@ pub struct EventReceipt {
 /// One page of past events.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct EventHistory {
-    /// The events, oldest first if the request has `after` or `since_ms`, and otherwise newest
-    /// first. A page can be short or empty although more events follow.
+    /// The events, oldest first if the request has `after`, `since` or `since_ms`, and otherwise
+    /// newest first. A page can be short or empty although more events follow.
     pub events: Vec<Event>,
     /// The value of `after` (if oldest first) or `before` for the next page. It is absent at the
     /// end.

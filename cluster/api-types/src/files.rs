@@ -149,7 +149,7 @@ pub struct RollbackRequest {
     /// The environment to roll back.
     pub environment: Environment,
     /// The number (`version`) of the revision to restore, or a prefix of its commit id. Defaults to
-    /// the newest earlier revision that is last good on a host, or else to the previous revision
+    /// the newest earlier revision that is last good on a minion, or else to the previous revision
     /// with other files. It is required if that revision with hosts is not the previous one, and
     /// has no more hosts than the current one.
     #[serde(default, skip_serializing_if = "Option::is_none")]

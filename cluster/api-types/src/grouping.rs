@@ -6,6 +6,7 @@
 
 use super::MissingMinion;
 use super::changes::{GroupedChange, GroupedLeftover, JobChanges, StateSummary};
+use super::equal_changes::EqualChanges;
 use saltern_model::freeze::name_some;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, TreeKind};
@@ -38,9 +39,8 @@ const WARNINGS_MAX: usize = 200;
 #[derive(Debug)]
 pub struct ChangesBuilder {
     changes: JobChanges,
-    /// The distinct results, keyed by their JSON text. Each has its highest position in any
-    /// minion's run order, and its entry in the summary.
-    distinct: BTreeMap<String, (usize, GroupedChange)>,
+    /// The distinct results.
+    distinct: EqualChanges,
     /// The stale environments that the minions have reported as used.
     used_stale: BTreeSet<(TreeKind, Environment)>,
     /// The minions that have each distinct leftover.
@@ -107,7 +107,7 @@ impl ChangesBuilder {
         };
         Self {
             changes,
-            distinct: BTreeMap::new(),
+            distinct: EqualChanges::default(),
             leftovers: BTreeMap::new(),
             used_stale: BTreeSet::new(),
             warnings: BTreeMap::new(),
@@ -209,22 +209,11 @@ impl ChangesBuilder {
             }
         }
 
-        // Merge every state that is not unchanged with the equal results of other minions. A
-        // result's JSON text is its key. Each group remembers the highest position at which its
-        // state ran on any minion.
-        for (position, state) in states
-            .into_iter()
-            .enumerate()
-            .filter(|(_, summary)| summary.status != StateStatus::Unchanged)
-        {
-            let (last_position, change) =
-                self.distinct.entry(json!(state).to_string()).or_insert_with_key(|text| {
-                    self.bytes += text.len();
-                    (position, GroupedChange { state, minions: Vec::new() })
-                });
-            *last_position = position.max(*last_position);
-            self.bytes += minion.as_str().len();
-            change.minions.push(minion.clone());
+        // Merge every state that is not unchanged with the equal results of other minions.
+        for (position, state) in states.into_iter().enumerate() {
+            if state.status != StateStatus::Unchanged {
+                self.bytes += self.distinct.add(minion, position, state);
+            }
         }
     }
 
@@ -265,7 +254,7 @@ impl ChangesBuilder {
                 .push(format!("there are more warnings; see the returns of job {jid}"));
         }
 
-        let mut distinct: Vec<_> = self.distinct.into_values().collect();
+        let mut distinct = self.distinct.finish();
         if !self.changes.stock.is_empty() {
             distinct = join_stock_changes(distinct, &self.changes.stock);
             self.changes.notices.push(format!(
@@ -273,6 +262,14 @@ impl ChangesBuilder {
                  changes, cannot tell drift from intended changes, report no leftovers and run no \
                  health checks",
                 name_some(&self.changes.stock)
+            ));
+        }
+        if !self.changes.unsupported_checks.is_empty() {
+            self.changes.notices.push(format!(
+                "this plan cannot be applied in waves, because stock minions cannot run the health \
+                 checks in {}; to use waves, plan for only the native minions with -G \
+                 'saltern_version:*'",
+                name_some(&Vec::from_iter(self.changes.unsupported_checks.keys()))
             ));
         }
 

@@ -61,6 +61,11 @@ pub enum HistoryStepKind {
 }
 
 impl HistoryStepKind {
+    /// Returns whether such a step describes the present. It has no time, and is shown as "now".
+    pub fn is_current(self) -> bool {
+        matches!(self, Self::Presence | Self::Delivery)
+    }
+
     /// Returns the lower-case name of this kind of step, as the API spells it.
     pub fn as_str(self) -> &'static str {
         match self {

@@ -4,7 +4,7 @@
 //! [`endpoints`] declares each endpoint, and a master describes them at `/v1/openapi.json`. The
 //! master's router and all clients use these declarations.
 //!
-//! Every query accepts `revision=N`, which requests a state at least as new as Raft log index N.
+//! Every query accepts `log_index=N`, which requests a state at least as new as Raft log index N.
 //! Every response includes the index that it reflects. Errors have the form `{"error": ApiError}`,
 //! with the HTTP status given by [`ApiErrorCode::status`].
 //!
@@ -13,17 +13,20 @@
 //! rejected. Every request accepts the header `saltern-deadline-ms`, which states how long the
 //! client will wait.
 //!
-//! The types of jobs, minions and the status of the cluster are at the top level. The modules are:
+//! The types of jobs, keys and the status of the cluster are at the top level. The modules are:
 //!
 //! ```text
 //! Jobs
 //!   history, kill       the history of a job on one minion, and the response to killing a job
 //!   live                the stream of a job's output
 //!   changes, grouping   the results of a plan or a state run, grouped across minions
+//!   equal_changes       which of those results count as the same change
+//!   operations          the jobs of a list, grouped by rollout, orchestration and so on
 //!   waiting             how long a command waits for a job
 //!
 //! Minions
-//!   host, statistics    the health of hosts, and their graphs, summaries and forecasts
+//!   minion              the list of minions, with their health and their connections
+//!   statistics          the graphs, summaries and forecasts of hosts
 //!   freeze              freezing and unfreezing minions
 //!   obstacle            everything that keeps minions from running states
 //!   moves               moving minions to another master
@@ -33,7 +36,7 @@
 //!
 //! Files and pillar
 //!   files               pushing and reading the state tree and the pillar tree
-//!   revisions           the revisions that hosts are on
+//!   revisions           the revisions that minions are on
 //!   pillar              setting secrets, and showing and checking pillar
 //!   branch, preview     bringing a branch to a master, and what it would change
 //!
@@ -53,6 +56,7 @@
 //! The cluster
 //!   join, member        adding a master, and changing the membership
 //!   region, clock       latencies and Raft timing, and the masters' clocks
+//!   resource            the things that warnings and obstacles are about
 //!   backup              the status of scheduled backups
 //!   drill               the requests with which a drill controls one master
 //!   drill_reports       the reports of finished drills
@@ -73,6 +77,7 @@ mod device_login;
 pub mod drill;
 pub mod drill_reports;
 pub mod endpoints;
+pub mod equal_changes;
 pub mod event;
 pub mod files;
 pub mod freeze;
@@ -80,20 +85,22 @@ pub mod gateway;
 mod gateway_ports;
 pub mod grouping;
 mod history;
-pub mod host;
 mod join;
 mod kill;
 pub mod live;
 pub mod login;
 pub mod member;
+pub mod minion;
 pub mod moves;
 pub mod obstacle;
+pub mod operations;
 pub mod orchestration;
 pub mod pillar;
 pub mod preview;
 pub mod query;
 pub mod reactor;
 mod region;
+mod resource;
 pub mod revisions;
 pub mod sse;
 pub mod stall;
@@ -112,7 +119,9 @@ pub use join::{
     JoinGrant, JoinRequest, JoinSecret, JoinToken, JoinTokenRequest, JoinTokenView, Joiner,
 };
 pub use kill::{GiveUpRequest, GiveUpResult, KillResult};
+pub use minion::{MinionList, MinionView};
 pub use region::{Forecast, LeaderCandidate, Outlook, RoundTrip, TimingStatus};
+pub use resource::Resource;
 pub use saltern_model::api_error::{ApiError, ApiErrorBody, ApiErrorCode};
 pub use saltern_model::job::JobOutcome;
 pub use saltern_wire::submission::SubmitJobRequest;
@@ -122,11 +131,10 @@ use saltern_model::batch::BatchView;
 use saltern_model::key::KeyState;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::id::{ClusterId, JobId, LogIndex, MasterId, MinionId, Ordinal};
-use saltern_wire::io::TransportStatus;
 use saltern_wire::job::Progress;
 use saltern_wire::master::{Endpoints, MasterState};
 use saltern_wire::state_table::StateTable;
-use saltern_wire::stock::{MinionKind, StockReport};
+use saltern_wire::stock::MinionKind;
 use saltern_wire::target::Target;
 use saltern_wire::time::LogicalTime;
 use saltern_wire::{Map, Value};
@@ -162,7 +170,7 @@ pub const EVENTS_KEEPALIVE_MS: u64 = 3_000;
 #[schemars(rename = "Answer_{T}")]
 pub struct Answer<T> {
     /// The last Raft log index that the responding master had applied.
-    pub revision: LogIndex,
+    pub log_index: LogIndex,
     /// The cluster time at that log index. The views of one orchestration and of one rollout have
     /// the current cluster time instead, unless they are stale.
     pub as_of: LogicalTime,
@@ -190,7 +198,7 @@ pub struct KeyView {
     #[serde(default, skip_serializing_if = "MinionKind::is_native")]
     pub kind: MinionKind,
     /// The fingerprint of the key of the host's other minion, which gets no jobs. Present only if
-    /// `saltern minion adopt` has installed a second minion on the host.
+    /// `saltern migrate adopt` has installed a second minion on the host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parked: Option<Fingerprint>,
     /// The minion's sequential number in the cluster. Absent until the key is first accepted.
@@ -349,6 +357,9 @@ pub struct JobSummary {
     /// The names of the returners that were chosen for this job, for example with `--return`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub returners: Vec<String>,
+    /// The W3C `traceparent` with which the job was submitted, if it had one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trace: Option<String>,
 }
 
 impl JobSummary {
@@ -506,7 +517,7 @@ pub enum JobEvent {
     /// event of the stream.
     Done {
         /// The last Raft log index that the master had applied.
-        revision: LogIndex,
+        log_index: LogIndex,
     },
 }
 
@@ -563,17 +574,6 @@ impl std::fmt::Display for Coverage {
     }
 }
 
-/// The list of minions, with the number of masters that contributed connection data.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct MinionList {
-    /// The accepted minions, ordered by id.
-    pub minions: Vec<MinionView>,
-    /// The number of masters that reported their sessions.
-    pub masters_heard: u32,
-    /// The total number of masters.
-    pub masters_all: u32,
-}
-
 /// The connection status of a minion across all masters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -585,92 +585,6 @@ pub enum Presence {
     /// The status cannot be determined, because the minion's master or another master is
     /// unreachable.
     Unknown,
-}
-
-/// An accepted minion and its current status.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct MinionView {
-    /// The minion id.
-    pub id: MinionId,
-    /// The minion's sequential number in the cluster.
-    pub ordinal: Ordinal,
-    /// The program that the minion runs. Absent for a native minion.
-    #[serde(default, skip_serializing_if = "MinionKind::is_native")]
-    pub kind: MinionKind,
-    /// The configuration that a stock minion reported when it connected. Absent for a native
-    /// minion, and for one that is disconnected.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stock: Option<StockReport>,
-    /// The names of all masters that a stock minion is connected to. `master` is one of them.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub masters: Vec<String>,
-    /// Whether the minion is connected to a master.
-    pub presence: Presence,
-    /// The conditions of the minion's host, with the most serious first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub conditions: Vec<host::Condition>,
-    /// The name of the master that the minion is connected to, or was last connected to.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub master: Option<String>,
-    /// The time at which the minion connected (or disconnected, if it is offline), by that master's
-    /// wall clock.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub since: Option<LogicalTime>,
-    /// The version of the minion's program.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub version: Option<String>,
-    /// The shortest recent ping round-trip time to the master, in microseconds, as measured by the
-    /// minion.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub round_trip_us: Option<u64>,
-    /// The newest job that targets this minion. Only the cluster's most recent jobs are searched.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_job: Option<JobId>,
-    /// The time at which two minion processes were found running with this minion's key. The
-    /// minion's jobs are on hold until an operator accepts the key again or deletes it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cloned: Option<LogicalTime>,
-    /// The freezes that stop all or only automatic state runs on the minion, oldest first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub freezes: Vec<saltern_wire::freeze::Freeze>,
-    /// The time at which the minion last exceeded the rate limit for events. Present only if that
-    /// was within the last ten minutes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub events_throttled: Option<LogicalTime>,
-    /// A problem with the minion's data directory, as reported by the minion.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub storage_error: Option<String>,
-    /// The reason why the minion cannot subscribe to its master's broadcasts (the fan-out), as
-    /// reported by the minion. The minion receives every job through its session instead.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub fanout_error: Option<String>,
-    /// The transport of the minion's session. Absent if the minion is not connected.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub transport: Option<TransportStatus>,
-    /// The numbers of the minion's own schedules and beacons that do not work. Absent if they all
-    /// work, or if the minion is disconnected.
-    #[serde(default, skip_serializing_if = "saltern_wire::agent::MinionProblems::is_empty")]
-    pub problems: saltern_wire::agent::MinionProblems,
-    /// The reason why the minion's kernel rejects the configured `tcp_congestion`, if it does.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub congestion_refusal: Option<String>,
-    /// The host's last good runs, oldest first. Present only in `/v1/minions/{id}`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_good: Option<Vec<revisions::GoodRunView>>,
-    /// The minion's grains. Present only in `/v1/minions/{id}`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub grains: Option<Map>,
-    /// The number of masters that reported their minion sessions. Present only in
-    /// `/v1/minions/{id}`, because the list of minions includes it once for all minions.
-    #[serde(flatten)]
-    pub coverage: Option<Coverage>,
-}
-
-impl MinionView {
-    /// Returns the name of the minion's master, or the names of all masters of a stock minion.
-    pub fn masters_text(&self) -> Option<String> {
-        if self.masters.is_empty() { self.master.clone() } else { Some(self.masters.join(", ")) }
-    }
 }
 
 /// The status of the cluster, as seen by the responding master.
@@ -748,6 +662,9 @@ pub struct ClusterWarning {
     pub check: String,
     /// The name of the master or rule concerned, or `cluster`.
     pub subject: String,
+    /// The thing at which to look for the cause. Absent if there is no single one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub about: Option<Resource>,
     /// A description of the problem.
     pub text: String,
     /// The suggested fix.

@@ -1,5 +1,6 @@
 //! The list of everything that keeps minions from running states: freezes, and other obstacles.
 
+use crate::Resource;
 use saltern_model::freeze::{FreezeView, name_first, name_some};
 use saltern_wire::MinionId;
 use saltern_wire::target::{Target, TargetKind};
@@ -44,6 +45,9 @@ pub struct Obstacle {
     pub minions: Option<Vec<MinionId>>,
     /// The setting or the state that is in the way, such as `schedule nightly is paused by ann`.
     pub source: String,
+    /// The automation or the work that is in the way. Absent for a setting of the minions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub about: Option<Resource>,
     /// The runs that it stops.
     pub blocks: String,
     /// The command or the edit that removes it.

@@ -21,14 +21,6 @@ pub struct SetSecret {
     pub readers: Option<SecretReaders>,
 }
 
-/// A request that identifies a secret by name.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct SecretName {
-    /// The name by which templates refer to the secret.
-    pub name: String,
-}
-
 /// A minion's pillar, or one key of it, as shown to operators. Secrets are replaced by `(secret)`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PillarView {

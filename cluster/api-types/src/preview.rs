@@ -1,4 +1,4 @@
-//! The API types of `saltern preview`, which shows what a branch would change on every minion
+//! The API types of `saltern plan --branch`, which shows what a branch would change on every minion
 //! without contacting any (ADR 101).
 
 use saltern_wire::MinionId;

@@ -3,7 +3,7 @@
 //!
 //! A query that implements `Default` has no required parameter, so a call may omit it.
 
-use crate::host::{Condition, HostOrder};
+use crate::minion::{Condition, MinionOrder};
 use crate::statistics::RankBy;
 use crate::{JobOutcome, Presence};
 use saltern_wire::event::Cursor;
@@ -28,6 +28,8 @@ pub struct AuditQuery {
     pub action: Option<String>,
     /// Only actions that were received by the master with this numeric id.
     pub via: Option<u64>,
+    /// Only actions at or after this time.
+    pub since: Option<LogicalTime>,
     /// Only actions that are at most this old, in milliseconds.
     pub within_ms: Option<u64>,
     /// Whether to return only actions that were not carried out.
@@ -114,57 +116,60 @@ impl MineQuery {
     }
 }
 
-/// Filters, order and paging for the list of hosts.
+/// Filters, order and paging for the list of minions.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-pub struct HostQuery {
-    /// Only hosts that match this target expression, such as `web-*` or `G@os:Debian and not db-*`.
+pub struct MinionQuery {
+    /// Only minions that match this target expression, such as `web-*` or
+    /// `G@os:Debian and not db-*`.
     pub target: Option<String>,
     /// The type of `target`. The default is a compound expression.
     pub kind: Option<TargetKind>,
     /// The delimiter of a grain or pillar target. The default is a colon.
     pub delimiter: Option<String>,
-    /// Only hosts that have each of these words in their id, operating system, address or labels.
+    /// Only minions that have each of these words in their id, operating system, address or labels.
     /// Case is ignored, and a label is written as `NAME=VALUE`.
     pub search: Option<String>,
-    /// Only hosts that are connected, or were last connected, to the master with this name.
+    /// Only minions that are connected, or were last connected, to the master with this name.
     pub master: Option<String>,
-    /// Only hosts with this connection status.
+    /// Only minions with this connection status.
     pub presence: Option<Presence>,
-    /// Only hosts with this condition.
+    /// Only minions with this condition.
     pub condition: Option<Condition>,
-    /// The order of the hosts. The default is by id.
-    pub sort: Option<HostOrder>,
-    /// The number of matching hosts to skip.
+    /// The order of the minions. The default is by id.
+    pub sort: Option<MinionOrder>,
+    /// Whether to reverse the order that `sort` selects.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub descending: bool,
+    /// The number of matching minions to skip.
     pub offset: Option<u32>,
-    /// The maximum number of hosts to return. A page has 0 to 1000 hosts, and 100 by default. An
-    /// inventory has no limit by default.
+    /// The maximum number of minions to return, from 0 to 1000. The default is all minions.
     pub limit: Option<u32>,
-    /// The grains to include for each host, separated by commas. A colon selects a nested value, as
-    /// in `ip4_interfaces:eth0`.
+    /// The grains to include for each minion, separated by commas. A colon selects a nested value,
+    /// as in `ip4_interfaces:eth0`.
     pub grains: Option<String>,
 }
 
-impl HostQuery {
-    /// Returns the query for the hosts that `target` selects.
+impl MinionQuery {
+    /// Returns the query for the minions that `target` selects.
     pub fn of(target: Target) -> Self {
         let Target { kind, expression, delimiter } = target;
         Self { target: Some(expression), kind: Some(kind), delimiter, ..Self::default() }
     }
 }
 
-/// Filters and paging for the last good revisions of hosts.
+/// Filters and paging for the last good revisions of minions.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct HostRevisionsQuery {
-    /// Only hosts that match this target expression. The default is all hosts.
+pub struct MinionRevisionsQuery {
+    /// Only minions that match this target expression. The default is all minions.
     pub target: Option<String>,
     /// The type of `target`. The default is a compound expression.
     pub kind: Option<TargetKind>,
     /// The delimiter of a grain or pillar target. The default is a colon.
     pub delimiter: Option<String>,
-    /// The SLS to consider, separated by commas. The default is all that a host has recorded.
+    /// The SLS to consider, separated by commas. The default is all that a minion has recorded.
     pub sls: Option<String>,
-    /// Only hosts that do not have this revision: `current`, its number, or a prefix of its id.
+    /// Only minions that do not have this revision: `current`, its number, or a prefix of its id.
     pub lacking: Option<String>,
     /// The tree that the revision in `lacking` belongs to: files or pillar.
     pub tree: TreeKind,
@@ -174,14 +179,14 @@ pub struct HostRevisionsQuery {
     pub after: Option<MinionId>,
 }
 
-impl HostRevisionsQuery {
-    /// Returns the query for the hosts that `target` selects.
+impl MinionRevisionsQuery {
+    /// Returns the query for the minions that `target` selects.
     pub fn of(target: Target) -> Self {
         let Target { kind, expression, delimiter } = target;
         Self { target: Some(expression), kind: Some(kind), delimiter, ..Self::default() }
     }
 
-    /// Returns the target that selects the hosts.
+    /// Returns the target that selects the minions.
     pub fn target(&self) -> Target {
         let Some(expression) = &self.target else { return Target::glob("*") };
         let target = Target::new(self.kind.unwrap_or(TargetKind::Compound), expression);
@@ -195,6 +200,8 @@ pub struct HostGraphQuery {
     /// The length of the period, from `1m` to `35d`. The default is six hours, or less if the
     /// history is shorter.
     pub last: Option<String>,
+    /// The start of the period, in place of `last`: an ISO 8601 time, or a duration before now.
+    pub since: Option<String>,
     /// The end of the period: an ISO 8601 time, or a duration before now such as `2d`. The default
     /// is now.
     pub until: Option<String>,
@@ -220,6 +227,8 @@ pub struct GroupQuery {
     /// The length of the period, from `1m` to `35d`. The default is six hours, or less if the
     /// history is shorter.
     pub last: Option<String>,
+    /// The start of the period, in place of `last`: an ISO 8601 time, or a duration before now.
+    pub since: Option<String>,
     /// The end of the period: an ISO 8601 time, or a duration before now such as `2d`. The default
     /// is now.
     pub until: Option<String>,
@@ -469,6 +478,8 @@ pub struct EventHistoryQuery {
     pub before: Option<Cursor>,
     /// List the events after the one with this id, oldest first.
     pub after: Option<Cursor>,
+    /// List the events since this time, oldest first.
+    pub since: Option<LogicalTime>,
     /// List the events of the last so many milliseconds, oldest first.
     pub since_ms: Option<u64>,
     /// The maximum number of events, from 1 to 1000. The default is 100.

@@ -314,9 +314,9 @@ pub fn effect_text(effect: &JobEffect) -> String {
 /// had one.
 pub fn failure_text(kind: &DefinitionKind, error: &LastError) -> String {
     if error.event == Cursor::default() || matches!(kind, DefinitionKind::Schedule(_)) {
-        return format!("at {}", error.time);
+        return format!("at {}", error.time.to_the_second());
     }
-    format!("at {}, for event {}", error.time, error.event)
+    format!("at {}, for event {}", error.time.to_the_second(), error.event)
 }
 
 #[cfg(test)]

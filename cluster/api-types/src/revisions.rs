@@ -1,4 +1,4 @@
-//! The API types for the revisions that hosts are on, and their wording (ADR 127).
+//! The API types for the revisions that minions are on, and their wording (ADR 127).
 
 use saltern_model::environment::FileRevision;
 use saltern_wire::files::{Environment, ObjectId};
@@ -7,23 +7,23 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The name that selects the current revision in a query for the hosts that lack one.
+/// The name that selects the current revision in a query for the minions that lack one.
 pub const CURRENT_REVISION: &str = "current";
 
-/// The text that stands for the revisions of a host without a good run.
+/// The text that stands for the revisions of a minion without a good run.
 pub const NOT_RECORDED: &str = "not recorded";
 
 /// The number of names that a summary of SLS or of files shows.
 pub const NAMES_SHOWN_MAX: usize = 5;
 
-/// One page of hosts with their last good revisions, sorted by id.
+/// One page of minions with their last good revisions, sorted by id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct HostRevisionsPage {
-    /// The hosts.
-    pub hosts: Vec<HostRevisions>,
-    /// The number of hosts that match the target, on all pages and whatever their revisions.
+pub struct MinionRevisionsPage {
+    /// The minions.
+    pub minions: Vec<MinionRevisions>,
+    /// The number of minions that match the target, on all pages and whatever their revisions.
     pub targeted: u64,
-    /// The revision that the hosts lack, if the query names one.
+    /// The revision that the minions lack, if the query names one.
     pub lacking: Option<LackedRevision>,
     /// The value of `after` for the next page. Null on the last page.
     pub next: Option<MinionId>,
@@ -38,9 +38,9 @@ pub struct LackedRevision {
     pub version: u64,
 }
 
-/// The last good revisions of one host.
+/// The last good revisions of one minion.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct HostRevisions {
+pub struct MinionRevisions {
     /// The minion id.
     pub id: MinionId,
     /// The last good runs, oldest first. Empty if none is recorded.
@@ -55,13 +55,13 @@ pub struct HostRevisions {
 pub struct GoodRunView {
     /// The SLS for which this is the last good run, by environment.
     pub sls: BTreeMap<Environment, BTreeSet<String>>,
-    /// Whether this is the host's last good highstate.
+    /// Whether this is the minion's last good highstate.
     pub is_highstate: bool,
     /// The revisions of the state tree, by environment.
     pub files: BTreeMap<Environment, RunRevision>,
     /// The revisions of the pillar tree, by environment.
     pub pillar: BTreeMap<Environment, RunRevision>,
-    /// The job that first brought the host to these revisions. Null for `salt-call`.
+    /// The job that first brought the minion to these revisions. Null for `salt-call`.
     pub job: Option<JobId>,
 }
 
@@ -74,7 +74,7 @@ pub struct RunRevision {
     pub status: RevisionStatus,
 }
 
-/// The relation of a host's revision to those that the cluster has now.
+/// The relation of a minion's revision to those that the cluster has now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RevisionStatus {
@@ -86,15 +86,15 @@ pub enum RevisionStatus {
     Unknown,
 }
 
-/// A usable revision of an environment, with its hosts and its changes.
+/// A usable revision of an environment, with its minions and its changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RevisionSummary {
     /// The revision.
     #[serde(flatten)]
     pub revision: FileRevision,
-    /// The number of hosts that have a last good run at this revision, among those that the caller
-    /// may read.
-    pub hosts: u64,
+    /// The number of minions that have a last good run at this revision, among those that the
+    /// caller may read.
+    pub minions: u64,
     /// The files that differ from the revision before. Null if the caller may not read the tree, or
     /// if the master lacks one of the two revisions.
     pub changed: Option<ChangedFiles>,

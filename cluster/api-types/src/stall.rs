@@ -4,7 +4,8 @@
 //! The warnings in the cluster's status and the metrics are both built from these types, so they
 //! cannot disagree.
 
-use crate::ClusterWarning;
+use crate::wording::automation_command;
+use crate::{ClusterWarning, Resource};
 use saltern_model::automation::AutomationId;
 use saltern_wire::LogicalTime;
 use saltern_wire::time::human;
@@ -90,6 +91,7 @@ impl Stall {
         ClusterWarning {
             check: STALL_CHECK.into(),
             subject: self.subject.clone(),
+            about: self.resource(),
             text: format!(
                 "the {} is stalled: it has waited {} for {}",
                 self.kind.as_str(),
@@ -100,6 +102,18 @@ impl Stall {
             is_error: true,
         }
     }
+
+    /// Returns the work that is stalled, or `None` if `subject` does not suit the kind.
+    fn resource(&self) -> Option<Resource> {
+        match self.kind {
+            StallKind::Schedule | StallKind::Rule | StallKind::Returner => {
+                Some(Resource::Automation(AutomationId(self.subject.clone())))
+            }
+            StallKind::Batch => self.subject.parse().ok().map(Resource::Job),
+            StallKind::Orchestration => self.subject.parse().ok().map(Resource::Orchestration),
+            StallKind::Rollout => self.subject.parse().ok().map(Resource::Rollout),
+        }
+    }
 }
 
 impl RuleLoop {
@@ -108,14 +122,16 @@ impl RuleLoop {
         ClusterWarning {
             check: "reactor".into(),
             subject: self.rule.to_string(),
+            about: Some(Resource::Automation(self.rule.clone())),
             text: format!(
                 "the rule seems to react to its own effects: for over a minute, {} has sent a new \
                  event after each of the rule's jobs",
                 self.sender
             ),
-            remedy: "run `saltern automation pause NAME`, and break the loop as \
-                     runbook/reactor.md describes"
-                .into(),
+            remedy: format!(
+                "run `{}`, and break the loop as runbook/reactor.md describes",
+                automation_command("pause", &self.rule)
+            ),
             is_error: false,
         }
     }

@@ -127,9 +127,9 @@ pub struct GroupStatistics {
 }
 
 impl GroupStatistics {
-    /// Returns a sentence that says which hosts the graphs show.
+    /// Returns a sentence that says which minions the graphs show.
     pub fn coverage_text(&self) -> String {
-        let matched = saltern_wire::text::plural(self.matched, "host");
+        let matched = saltern_wire::text::plural(self.matched, "minion");
         let mut text = format!("Average and maximum of {} of {matched}.", self.reporting);
         if self.examined < self.matched {
             text += &format!(
@@ -138,7 +138,7 @@ impl GroupStatistics {
             );
         }
         if self.reporting < self.examined {
-            let silent = saltern_wire::text::plural(self.examined - self.reporting, "host");
+            let silent = saltern_wire::text::plural(self.examined - self.reporting, "minion");
             text += &format!(" There are no samples of {silent} in this period.");
         }
         text

@@ -1,5 +1,5 @@
 //! The wording that the command line and the web UI share for schedules, returners and the
-//! permissions of peers.
+//! permissions of peers, and for the commands that messages suggest.
 
 use super::reactor::{AutomationView, action_text, skip_text};
 use saltern_model::automation::DefinitionKind;
@@ -7,13 +7,17 @@ use saltern_model::automation::peers::Peers;
 use saltern_model::automation::reaction::ReactionRecord;
 use saltern_model::automation::returner::Returner;
 use saltern_model::automation::schedule::Schedule;
-use saltern_model::automation::window::{WindowView, seconds_text};
+use saltern_model::automation::window::WindowView;
+use saltern_wire::id::AutomationId;
 use saltern_wire::schedule::Timing;
 use saltern_wire::text::plural;
 use saltern_wire::time::human_millis;
 use saltern_wire::{LogicalTime, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+/// The maximum length of an argument in a suggested command, in bytes.
+const ARGUMENT_BYTES_MAX: usize = 200;
 
 /// One permission under `peer` or `peer_run`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -168,7 +172,31 @@ impl AutomationView {
 
 /// Formats a time in Unix milliseconds to the second, such as `2027-03-01T02:00:00Z`.
 pub fn millis_text(unix_ms: u64) -> String {
-    seconds_text(LogicalTime::from_unix_micros(unix_ms.saturating_mul(1000)))
+    LogicalTime::from_unix_micros(unix_ms.saturating_mul(1000)).to_the_second()
+}
+
+/// Returns the command that does `verb` to the automation `id`, as in
+/// `saltern automation show nightly`.
+pub fn automation_command(verb: &str, id: &AutomationId) -> String {
+    format!("saltern automation {verb} {}", shell_argument(&id.0, "NAME"))
+}
+
+/// Returns `text` as one argument of a shell command, or else `placeholder`. Operators paste these
+/// commands, and a minion chooses its grains.
+pub fn shell_argument(text: &str, placeholder: &str) -> String {
+    let consists_of = |marks: &str| {
+        text.chars().all(|letter| letter.is_ascii_alphanumeric() || marks.contains(letter))
+    };
+
+    if text.is_empty() || text.len() > ARGUMENT_BYTES_MAX || text.starts_with('-') {
+        placeholder.to_owned()
+    } else if consists_of("-_.,/") {
+        text.to_owned()
+    } else if consists_of("-_.,/*?[]: ") {
+        format!("'{text}'")
+    } else {
+        placeholder.to_owned()
+    }
 }
 
 /// Returns the target expression of a schedule's jobs, or `(runner)` if it calls a runner.

@@ -65,7 +65,7 @@ fn from_record(record: ReactionRecord, event: &Event) -> Explanation {
 fn describe_skip(reason: SkipReason, event: &Event) -> String {
     let sender = sender_name(event);
     match reason {
-        SkipReason::Sender => format!("the sender, {sender}, does not match `from`"),
+        SkipReason::Sender => format!("the sender, {sender}, did not match `from`"),
         SkipReason::OnceWithin => format!("it had reacted to {sender} within `once_within`"),
         SkipReason::MaxAge => "the event was older than `max_age`".into(),
         SkipReason::OwnCause => "its calls had led to the event, and it is not `recursive`".into(),

@@ -57,7 +57,10 @@ pub(crate) async fn retry(
                  minions, and run it by hand"
             )
         } else {
-            format!("nothing has failed in the reaction of rule {id} to event {cursor}")
+            format!(
+                "nothing has failed in the reaction of rule {id} to event {cursor}; to make the \
+                 rule react once more, send the event again"
+            )
         };
         return Err(ApiError::new(ApiErrorCode::Conflict, message));
     }
@@ -84,7 +87,7 @@ pub(crate) async fn retry(
     if calls.is_empty() {
         let message = format!(
             "the files of rule {id} no longer ask for the actions that failed for event {cursor}, \
-             so nothing was retried; check them with `saltern reactor try`"
+             so nothing was retried; check them with `saltern automation try`"
         );
         return Err(ApiError::new(ApiErrorCode::Conflict, message));
     }

@@ -189,7 +189,7 @@ async fn draft(
     let at_risk = spec.at_risk_max().min(count);
     if at_risk > spec.budget {
         notices.push(format!(
-            "the concurrency is larger than the budget of {}, so up to {at_risk} minions can fail \
+            "the batch is larger than the budget of {}, so up to {at_risk} minions can fail \
              before the rollout stops",
             spec.budget
         ));

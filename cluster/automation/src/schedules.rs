@@ -60,7 +60,10 @@ pub(crate) async fn run_now(
 ) -> Result<ReactionRecord, ApiError> {
     let tables = context.tables();
     let not_found = || {
-        let message = format!("no schedule is named {:?}; see `saltern schedule list`", id.0);
+        let message = format!(
+            "no schedule is named {:?}; see `saltern automation list --kind schedule`",
+            id.0
+        );
         ApiError::new(ApiErrorCode::NotFound, message)
     };
 

@@ -9,7 +9,7 @@
 
 use crate::context::Blocked;
 use crate::filter::{EventFilter, is_about_key, triggering_minion};
-use saltern_api_types::ClusterWarning;
+use saltern_api_types::{ClusterWarning, Resource};
 use saltern_model::automation::definition::{PhasedRule, Trigger};
 use saltern_model::automation::senders::{NAME_THE_SENDERS, minions_can_trigger};
 use saltern_model::automation::{Definition, DefinitionKind};
@@ -114,6 +114,7 @@ impl<'a> OpenInput<'a> {
         ClusterWarning {
             check: "reactor".into(),
             subject: definition.id.to_string(),
+            about: Some(Resource::Automation(definition.id.clone())),
             text: format!(
                 "any minion can trigger the rule, because {self}, so the calls of {file} that act \
                  beyond that minion will be refused"

@@ -27,6 +27,7 @@ use roaring::RoaringBitmap;
 use saltern_api_types::Presence;
 use saltern_api_types::reactor::BEHIND_MS;
 use saltern_api_types::stall::{Stall, StallKind};
+use saltern_api_types::wording::automation_command;
 use saltern_model::access::ReadScope;
 use saltern_model::automation::orchestration::OrchestrationSummary;
 use saltern_model::automation::reaction::SkipReason;
@@ -171,8 +172,8 @@ pub(crate) fn find(context: &Context, scope: &ReadScope) -> Vec<Stall> {
 impl Obstacle {
     /// Returns the obstacle for an automation that has reached its limit of open jobs.
     fn job_slot(since: LogicalTime) -> Self {
-        let remedy = "find the open jobs with `saltern job active`, and end them with `saltern job \
-                      kill` and `saltern job give-up`, or raise open_jobs_max";
+        let remedy = "find the open jobs with `saltern job list --active`, and end them with \
+                      `saltern job kill` and `saltern job give-up`, or raise open_jobs_max";
         Self { since, waits_for: "a free job slot".into(), remedy: remedy.into() }
     }
 
@@ -223,7 +224,7 @@ impl Search<'_> {
         if self.tables.free_job_slots(&row.definition.id) == 0 {
             return Some(Obstacle::job_slot(since));
         }
-        Some(Obstacle::leader(since, "saltern schedule show NAME"))
+        Some(Obstacle::leader(since, &automation_command("show", &row.definition.id)))
     }
 
     /// Returns the obstacle for a schedule whose open `jobs` keep further runs from starting, and
@@ -392,9 +393,10 @@ impl Search<'_> {
         is_stalled.then(|| Obstacle {
             since,
             waits_for: "its destination, to which every write fails".into(),
-            remedy: "see the error with `saltern returner show NAME`, and repair the destination \
-                     before the events expire"
-                .into(),
+            remedy: format!(
+                "see the error with `{}`, and repair the destination before the events expire",
+                automation_command("show", &row.definition.id)
+            ),
         })
     }
 

@@ -189,8 +189,9 @@ fn returner_status(
         lag_events: backlog.count,
         is_lag_partial: backlog.is_partial,
         lag_ms: backlog.first.map_or(0, |time| cast::millis(now.since(time))),
-        waiting_for: failing_since
-            .map(|since| format!("waiting for the destination, which has failed since {since}")),
+        waiting_for: failing_since.map(|since| {
+            format!("waiting for the destination, which has failed since {}", since.to_the_second())
+        }),
         returner: Some(totals),
         ..AutomationStatus::default()
     }

@@ -60,7 +60,8 @@ pub(crate) async fn try_rule(
             | DefinitionKind::Runner(_)
             | DefinitionKind::Workflow(_) => {
                 let message = format!(
-                    "{} is not a reactor rule, so it cannot be tried; see `saltern reactor list`",
+                    "{} is not a reactor rule, so it cannot be tried; see `saltern automation list \
+                     --kind rule`",
                     definition.id
                 );
                 return Err(ApiError::new(ApiErrorCode::Invalid, message));

@@ -159,8 +159,8 @@ saltern_config_loader::keys! {
 
         section "Stock minions" {
             /// Whether the master serves stock minions, which run Salt's own `salt-minion`. The
-            /// ports open once `saltern gateway init` or `saltern import` has given the cluster a
-            /// gateway key.
+            /// ports open once `saltern cluster gateway init` or `saltern migrate import` has given
+            /// the cluster a gateway key.
             ///
             /// With the gateway, the master needs six file descriptors per minion instead of two.
             #[key(Boolean, default = "false")]
@@ -189,7 +189,7 @@ saltern_config_loader::keys! {
         section "Signing in" {
             /// The LDAP directory against which users sign in. `urls` lists its servers, and
             /// `base_dn` is the subtree that holds the users. Give all masters the same value.
-            /// [Sign in with LDAP](../how-to/ldap.md) lists all options.
+            /// [Identity providers](identity-providers.md#ldap) lists all options.
             #[key(
                 Mapping,
                 unset = "Users cannot sign in with LDAP.",
@@ -311,7 +311,7 @@ saltern_config_loader::keys! {
             #[key(Boolean, default = "true", change = ClusterSetting)]
             allow_minion_key_revoke: bool,
 
-            /// How long minions may still accept a job that was submitted without `--ttl`, in
+            /// How long minions may still accept a job that was submitted without `--queue`, in
             /// milliseconds. This is a cluster setting.
             #[key(Integer, default = "60000", change = ClusterSetting)]
             job_ttl_ms: u64,
@@ -807,7 +807,7 @@ saltern_config_loader::keys! {
             state_events: bool,
 
             /// The release of Salt to follow where 3006 and 3008 give conflicting results, such as
-            /// in the order of states. `saltern import` sets it. This is a cluster setting.
+            /// in the order of states. `saltern migrate import` sets it. This is a cluster setting.
             #[key(Integer, default = "3008", change = ClusterSetting)]
             salt_compatibility: u64,
 

@@ -78,7 +78,7 @@ pub async fn run_hash_comparison(consensus: Consensus) {
                     entry = index,
                     others = others.join(", "),
                     "the masters' copies of the cluster state differ, and no majority shows which \
-                     is correct, so all keep running; take a backup with `saltern snapshot save`, \
+                     is correct, so all keep running; take a backup with `saltern backup save`, \
                      then stop the master with the wrong data and run `saltern-master rejoin \
                      --force` on it"
                 );

@@ -25,14 +25,14 @@ const SEALING_CONTEXT: &str = "gateway key";
 pub enum KeyError {
     /// No key has been generated or imported.
     #[error(
-        "the gateway has no key; create one with `saltern gateway init`, or take over Salt's key \
-         with `saltern import --role keys`"
+        "the gateway has no key; create one with `saltern cluster gateway init`, or take over \
+         Salt's key with `saltern migrate import --role keys`"
     )]
     Missing,
     /// None of the cluster's data keys decrypts the private key.
     #[error(
         "cannot decrypt the gateway's key, which can happen after a restore without the root key; \
-         import it again with --force, or run `saltern gateway init --replace`"
+         import it again with --force, or run `saltern cluster gateway init --replace`"
     )]
     Unreadable,
     /// The tables cannot be read.

@@ -244,8 +244,8 @@ impl Server {
             ),
             (GatewayState::NoKey, None) => tracing::warn!(
                 "the ports for stock minions are closed because the cluster has no gateway key; \
-                 run `saltern gateway init`, or take over Salt's key with `saltern import \
-                 --role keys`"
+                 run `saltern cluster gateway init`, or take over Salt's key with `saltern migrate \
+                 import --role keys`"
             ),
             (reason, error) => {
                 tracing::info!(%reason, error, "the ports for stock minions are closed");

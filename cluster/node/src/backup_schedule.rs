@@ -130,7 +130,8 @@ impl BackupSchedule {
         loop {
             let pause = match self.make_backup(&files, &credentials).await {
                 Ok(written) => {
-                    tracing::info!(revision = %written.revision, bytes = written.bytes, "wrote a scheduled backup");
+                    let log_index = written.revision;
+                    tracing::info!(%log_index, bytes = written.bytes, "wrote a scheduled backup");
 
                     // Record the result. A backup is incomplete if it lacks the current files of
                     // some environments.
@@ -200,7 +201,7 @@ impl BackupSchedule {
         BackupStatus {
             dir: self.plan.dir.display().to_string(),
             newest: backup.as_ref().map(|backup| backup.name.clone()),
-            revision: results.newest.map(|written| written.revision),
+            log_index: results.newest.map(|written| written.revision),
             time: results.newest.map(|written| written.time),
             bytes: backup.map_or(0, |backup| backup.bytes),
             age_seconds: age.map(|age| age.as_secs()),

@@ -155,7 +155,7 @@ fn regexes_of(globs: &[String]) -> BTreeSet<String> {
 }
 
 /// Converts the function pattern `glob` to a regular expression as in Salt's `external_auth`. This
-/// reverses the conversion that `saltern import` makes.
+/// reverses the conversion that `saltern migrate import` makes.
 fn regex_of(glob: &str) -> String {
     // Salt matches only the beginning of a name, so the import has added `*` to a full name.
     let name = glob.strip_suffix('*').filter(|name| name.contains('.') && !name.ends_with('.'));

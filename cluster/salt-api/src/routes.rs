@@ -182,7 +182,7 @@ fn not_served(status: StatusCode, method: &Method, uri: &Uri) -> Failure {
     let path = uri.path();
     let remedy = match path.split('/').nth(1) {
         Some("ws") => "read the events from GET /events",
-        Some("keys") => "minions generate their own keys, so use `saltern enrolment`",
+        Some("keys") => "minions generate their own keys, so use `saltern key enrolment`",
         Some("v1") => "Saltern's own API is on the master's api_port",
         _ => "see the reference of salt-api for its routes",
     };

@@ -176,7 +176,9 @@ fn import(
 ) -> Result<ObjectId, RepositoryError> {
     let BranchUpload { files, modes, count, objects } = upload;
     let refusal = |cause: String| {
-        RepositoryError::Refused(format!("invalid branch: {cause}; send it with `saltern preview`"))
+        RepositoryError::Refused(format!(
+            "invalid branch: {cause}; send it with `saltern plan --branch`"
+        ))
     };
     if count as usize > OBJECTS_MAX {
         return Err(refusal(format!("{count} objects exceed the limit of {OBJECTS_MAX}")));

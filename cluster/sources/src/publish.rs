@@ -481,7 +481,7 @@ impl Sources {
                  data that you need"
             }
             TreeKind::Reactor => "reaction files may hold passwords, so ask an admin",
-            TreeKind::Binaries => "list its content with `saltern minion binaries`",
+            TreeKind::Binaries => "list its content with `saltern minion binaries list`",
         };
         let message = format!("{who} is not allowed to read the {tree} tree; {remedy}");
         self.consensus()

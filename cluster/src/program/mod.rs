@@ -121,7 +121,7 @@ enum MasterCommand {
     },
     /// Restore a backup into a new cluster, with this machine as its first master
     #[command(
-        after_help = "The backup comes from `saltern snapshot save` or from backup_dir, and the \
+        after_help = "The backup comes from `saltern backup save` or from backup_dir, and the \
                       root key from `saltern-master init`. Both are verified before anything is \
                       written. Minions switch to the new cluster without enrolling again, and \
                       unfinished jobs are cancelled. Restore on one machine only, then join the \

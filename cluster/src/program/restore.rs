@@ -18,7 +18,7 @@ use std::sync::Arc;
 /// The arguments of `saltern-master restore`.
 #[derive(Debug, clap::Args)]
 pub struct RestoreArguments {
-    /// The backup file, from `saltern snapshot save` or from backup_dir
+    /// The backup file, from `saltern backup save` or from backup_dir
     #[arg(value_name = "BACKUP")]
     archive: PathBuf,
     /// The root key file that `saltern-master init` wrote

@@ -1,7 +1,7 @@
-//! Tests that render the pages for plans, jobs, saved commands, tokens, secrets and the audit log.
+//! Tests that render the pages for plans, jobs, saved jobs, tokens, secrets and the audit log.
 
 use crate::session::Viewer;
-use crate::{audit, commands, plans, rollout_start, run, secrets, states, tokens};
+use crate::{audit, plans, rollout_start, run, saved_jobs, secrets, states, tokens};
 use maud::Markup;
 use saltern_api::http::HttpError;
 use saltern_api_types::changes::JobChanges;
@@ -47,7 +47,7 @@ fn plan_id() -> PlanId {
 }
 
 /// Returns a plan that changes web-1, and for which web-2 has not returned.
-fn plan(notice: &str) -> JobChanges {
+pub(super) fn plan(notice: &str) -> JobChanges {
     let change = json!({
         "id": "a", "function": "file.managed", "name": "/a", "source": "a.sls:1",
         "status": "would_change", "cause": "intended", "comment": "", "changes": {},
@@ -150,8 +150,8 @@ pub(super) fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
     vec![
         ("run", run::form_body(&parse(fields.clone()))),
         ("run?", confirm_job(Role::Admin, text)),
-        ("commands", commands::list_body(&admin, std::slice::from_ref(&command))),
-        ("delete?", commands::deletion_body(&admin, &command, request_id())),
+        ("saved jobs", saved_jobs::list_body(&admin, std::slice::from_ref(&command))),
+        ("delete?", saved_jobs::deletion_body(&admin, &command, request_id())),
         ("plan", plans::form_body(&admin, &parse(fields.clone()), request_id())),
         ("check", states::check_form(&admin, request_id())),
         ("apply?", confirm_plan(&plan(text)).expect("a page")),
@@ -184,7 +184,7 @@ fn the_confirmation_applies_exactly_the_plan_that_it_shows() {
 
     assert!(html.contains(&format!("action=\"/ui/plans/{PLAN}/apply\"")), "{html}");
     assert!(html.contains("file.managed /a"), "{html}");
-    assert!(html.contains("will not be changed: web-2"), "{html}");
+    assert!(html.contains("will not be changed: <a href=\"/ui/minions/web-2\">"), "{html}");
 }
 
 #[test]
@@ -201,12 +201,12 @@ fn only_a_plan_with_changes_can_be_applied() {
 }
 
 #[test]
-fn only_an_admin_is_offered_to_save_and_delete_commands() {
+fn only_an_admin_is_offered_to_save_and_delete_jobs() {
     for (role, is_offered) in [(Role::Admin, true), (Role::Operator, false)] {
         let preview = confirm_job(role, "x").into_string();
-        let list = commands::list_body(&viewer(role), &[saved_command("x")]).into_string();
+        let list = saved_jobs::list_body(&viewer(role), &[saved_command("x")]).into_string();
 
-        assert_eq!(preview.contains("Save as a command"), is_offered, "{preview}");
+        assert_eq!(preview.contains("Save this job"), is_offered, "{preview}");
         assert_eq!(list.contains("Delete…"), is_offered, "{list}");
         assert!(list.contains("/ui/run?saved=x"), "{list}");
     }

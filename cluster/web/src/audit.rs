@@ -58,6 +58,7 @@ impl Parameters {
             actor: non_empty(&self.actor).map(str::to_owned),
             action: non_empty(&self.action).map(str::to_owned),
             via,
+            since: None,
             within_ms: parse_millis(&self.since)?,
             refused: parse_checkbox("refused", &self.refused)?,
         })

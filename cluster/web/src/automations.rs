@@ -6,6 +6,7 @@ use crate::components::{
     timestamp_with_age,
 };
 use crate::layout::{Freshness, Page, Tab, all_events};
+use crate::notices::prose;
 use crate::session::Viewer;
 use axum::Extension;
 use axum::extract::State;
@@ -100,8 +101,8 @@ pub(super) fn schedules_body(automations: &[AutomationView], now: LogicalTime) -
                     td class="wide" { (code(target_text(schedule))) }
                     td { (schedule.timing.to_string()) }
                     td { (state_badges(view, now)) }
-                    td { (view.last_run_text()) }
-                    td { (view.next_run_text()) }
+                    td { (prose(view.last_run_text())) }
+                    td { (prose(view.next_run_text())) }
                 }
             }
         }
@@ -186,7 +187,7 @@ pub(super) fn runs_table(records: &[ReactionRecord], now: LogicalTime) -> Markup
     let rows = html! {
         @for record in records {
             tr {
-                th scope="row" { (due_text(record)) }
+                th scope="row" { (prose(due_text(record))) }
                 td class="wide" { (timestamp_with_age(record.time, now)) }
                 td { (run_outcome(record)) }
             }
@@ -202,10 +203,10 @@ fn run_outcome(record: &ReactionRecord) -> Markup {
         if let ActionOutcome::Opened(jid) = &action.outcome
             && let Some((before, after)) = text.split_once(&jid.to_string())
         {
-            return html! { (before) (job_link(*jid)) (after) };
+            return html! { (prose(before)) (job_link(*jid)) (prose(after)) };
         }
     }
-    html! { (text) }
+    prose(text)
 }
 
 /// Renders `sentence`, which says that a list is empty, and how to add to the list.

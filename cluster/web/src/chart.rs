@@ -2,14 +2,13 @@
 //!
 //! `saltern_charts` lays a graph out, and the style sheet colours it. The lines stretch with the
 //! page, while the labels keep their size. Without the script, the legend shows each line's newest
-//! value. With it, the legend follows the pointer and the arrow keys.
+//! value. With it, the legend follows the pointer and the arrow keys, and dragging over a
+//! graph zooms into that period.
 
-use crate::html::Path;
 use maud::{Markup, html};
 use saltern_api_types::statistics::{Graph, Line, Mark, MarkKind, Unit};
 use saltern_charts::{Grid, Plot, PlottedMark, Point, Segment, format_time, format_value};
 use saltern_wire::LogicalTime;
-use std::time::Duration;
 
 /// The grid of a graph. Its positions run from 0 to 1000, and are thus tenths of a percent.
 const GRID: Grid = Grid { width: 1001, height: 1001, time_ticks_max: 5, value_ticks_max: 5 };
@@ -19,9 +18,6 @@ const SPARKLINE_GRID: Grid = Grid { width: 101, height: 41, time_ticks_max: 1, v
 
 /// The number of colours for lines that the style sheet has.
 const COLOURS: usize = 8;
-
-/// The periods that the user can choose, as they are written in a query.
-const RANGES: [&str; 6] = ["15m", "1h", "6h", "1d", "7d", "35d"];
 
 /// Renders `graphs` side by side, each with the same `marks`, and explains the marks.
 pub fn chart_grid(graphs: &[Graph], marks: &[Mark]) -> Markup {
@@ -34,6 +30,7 @@ pub fn chart_grid(graphs: &[Graph], marks: &[Mark]) -> Markup {
         }
         p.hint.mark-key {
             span { "Times are in UTC." }
+            span.script-only.wide { "Drag over a graph to zoom in." }
             @for kind in used_kinds {
                 span {
                     svg aria-hidden="true" {
@@ -68,6 +65,7 @@ pub fn chart(graph: &Graph, marks: &[Mark]) -> Markup {
                     (axes(&plot))
                     (lines(&plot, graph.stacked))
                     @for mark in &plot.marks { (mark_line(mark)) }
+                    rect.zoom y="0" width="0" height="100%" {}
                     line.cursor y1="0" y2="100%" {}
                 }
                 ul.legend {
@@ -102,22 +100,6 @@ pub fn sparkline(values: &[Option<f64>], ceiling: Option<f64>, label: &str) -> M
             @for segments in &plot.lines {
                 path.area d=(area_path(segments)) {}
                 path.stroke d=(stroke_path(segments)) {}
-            }
-        }
-    }
-}
-
-/// Renders the choice of the period that graphs show. `link` returns the address of the page for a
-/// period such as `6h`.
-pub fn range_picker(current: Duration, link: impl Fn(&str) -> Path) -> Markup {
-    let is_current = |range: &str| saltern_wire::duration::parse(range).ok() == Some(current);
-
-    html! {
-        ul.choice aria-label="Time range" {
-            @for range in RANGES {
-                li { a href=(link(range)) aria-current=[is_current(range).then_some("true")] {
-                    (range)
-                } }
             }
         }
     }
@@ -256,15 +238,5 @@ mod tests {
         let markup = chart(&graph("<script>", &[Some(1.0)]), &[]).into_string();
 
         assert!(markup.contains("&lt;script&gt;") && !markup.contains("<script>"), "{markup}");
-    }
-
-    #[test]
-    fn the_current_range_is_marked() {
-        let link = |range: &str| Path::new("/ui/statistics").query("last", range);
-
-        let markup = range_picker(Duration::from_secs(86_400), link).into_string();
-
-        assert_eq!(markup.matches("aria-current").count(), 1);
-        assert!(markup.contains("last=1d\" aria-current"), "{markup}");
     }
 }

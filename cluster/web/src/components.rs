@@ -5,10 +5,10 @@ use crate::session::{FORM_KEY, Viewer};
 use maud::{Markup, Render, html};
 use saltern_api_types::Coverage;
 use saltern_api_types::reactor::{AutomationView, is_failing};
-use saltern_api_types::wording::millis_text;
 use saltern_model::automation::AutomationId;
 use saltern_model::automation::workflow::WorkflowKind;
 use saltern_wire::event::{Cause, Cursor};
+use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::text::plural;
 use saltern_wire::time::human;
@@ -33,24 +33,39 @@ pub fn live_section(id: &'static str, content: Markup) -> Markup {
 /// A column whose name starts with `~` is hidden on narrow screens. Its cells in `rows` must have
 /// the class `wide`.
 pub fn table(caption: &str, columns: &[&str], rows: Markup) -> Markup {
+    let headings = html! {
+        @for column in columns {
+            @if let Some(name) = column.strip_prefix(WIDE_COLUMN) {
+                th scope="col" class="wide" { (name) }
+            } @else {
+                th scope="col" { (column) }
+            }
+        }
+    };
+    table_with_headings(caption, headings, rows)
+}
+
+/// Renders a [`table`] whose `headings` are `th` elements with more than a name.
+pub fn table_with_headings(caption: &str, headings: Markup, rows: Markup) -> Markup {
     html! {
         div class="scroll" role="region" aria-label=(caption) tabindex="0" {
             table {
                 caption { (caption) }
-                thead {
-                    tr {
-                        @for column in columns {
-                            @if let Some(name) = column.strip_prefix(WIDE_COLUMN) {
-                                th scope="col" class="wide" { (name) }
-                            } @else {
-                                th scope="col" { (column) }
-                            }
-                        }
-                    }
-                }
+                thead { tr { (headings) } }
                 tbody { (rows) }
             }
         }
+    }
+}
+
+/// Renders a switch that appears only on narrow screens. While it is closed, the style sheet hides
+/// the element whose id is `controlled`.
+///
+/// That element is beside the `details` and not inside it, because a wide screen has to show it
+/// whether or not the switch is open.
+pub fn narrow_switch(label: &str, controlled: &'static str) -> Markup {
+    html! {
+        details class="narrow-switch" { summary aria-controls=(controlled) { (label) } }
     }
 }
 
@@ -133,6 +148,11 @@ pub fn timestamp(time: LogicalTime) -> Markup {
     }
 }
 
+/// Renders a time that is given in milliseconds since 1970, like [`timestamp`].
+pub fn timestamp_of_millis(unix_ms: u64) -> Markup {
+    timestamp(LogicalTime::from_unix_micros(unix_ms.saturating_mul(1000)))
+}
+
 /// Renders a time, followed by how long before `now` it was.
 pub fn timestamp_with_age(time: LogicalTime, now: LogicalTime) -> Markup {
     html! {
@@ -148,6 +168,26 @@ pub fn job_path(jid: impl Display) -> Path {
 /// Returns the path of a minion's page.
 pub fn minion_path(minion: &MinionId) -> Path {
     Path::new("/ui/minions").segment(minion)
+}
+
+/// Returns the path of a master's row on the page of the masters.
+pub fn master_path(name: &str) -> Path {
+    Path::new("/ui/masters").fragment(master_anchor(name))
+}
+
+/// Returns the id of the element that shows the master `name`.
+pub fn master_anchor(name: &str) -> String {
+    format!("master-{name}")
+}
+
+/// Returns the path of an environment's page.
+pub fn environment_path(tree: TreeKind, name: &Environment) -> Path {
+    Path::new("/ui/files").query("tree", tree).query("environment", name)
+}
+
+/// Returns the path of a revision's page. `at` is the revision's number or its commit id.
+pub fn revision_path(tree: TreeKind, name: &Environment, at: impl Display) -> Path {
+    Path::new("/ui/files/revision").query("tree", tree).query("environment", name).query("at", at)
 }
 
 /// Renders a job's id as a link to its page.
@@ -257,7 +297,7 @@ pub fn cause_links(cause: &Cause) -> Markup {
     }
     if let Some(due_ms) = cause.due_ms {
         return html! {
-            "schedule " (automation_link(&cause.rule)) ", due at " (millis_text(due_ms))
+            "schedule " (automation_link(&cause.rule)) ", due at " (timestamp_of_millis(due_ms))
         };
     }
 

@@ -1,11 +1,13 @@
-//! The markup for the health of hosts that several pages share: conditions, their reasons, state
+//! The markup for the health of minions that several pages share: conditions, their reasons, state
 //! runs, labels and shares in percent.
 
 use crate::components::{Tone, badge, code, minion_path};
+use crate::html::Path;
+use crate::notices::prose;
 use crate::text::NO_VALUE;
 use maud::{Markup, html};
 use saltern_api_types::Presence;
-use saltern_api_types::host::{Condition, HostView};
+use saltern_api_types::minion::{Condition, MinionView};
 use saltern_api_types::statistics::{CheckStatus, DISK_WARNING_PERCENT, FailingCheck};
 use saltern_model::host::StateRun;
 use saltern_wire::pillar::Labels;
@@ -29,52 +31,61 @@ pub(super) fn condition_tone(condition: Condition) -> Tone {
     }
 }
 
-/// Renders a badge for each condition of `host`.
-pub(super) fn condition_badges(host: &HostView) -> Markup {
+/// Renders a badge for each condition of `minion`.
+pub(super) fn condition_badges(minion: &MinionView) -> Markup {
     html! {
-        @for condition in &host.conditions {
+        @for condition in &minion.conditions {
             (badge(condition_tone(*condition), condition.label())) " "
         }
     }
 }
 
-/// Renders the reason why `host` has `condition`, with a link to the details. Renders nothing for
-/// a healthy host.
-pub(super) fn condition_reason(host: &HostView, condition: Condition, now: LogicalTime) -> Markup {
+/// Renders the reason why `minion` has `condition`, with a link to the details. Renders nothing for
+/// a healthy minion.
+pub(super) fn condition_reason(
+    minion: &MinionView,
+    condition: Condition,
+    now: LogicalTime,
+) -> Markup {
     html! {
         @match condition {
             Condition::Failed => {
-                @if let Some(run) = &host.failed_run {
+                @if let Some(run) = &minion.failed_run {
                     (code(&run.function)) " " (age(run.time, now)) ": "
-                    (states_link(&host.id, &run.result()))
-                    @if let Some(error) = &run.error { ". " (truncate(error, ERROR_CHARS_MAX)) }
+                    (states_link(&minion.id, &run.result()))
+                    @if let Some(error) = &run.error {
+                        ". " (prose(truncate(error, ERROR_CHARS_MAX)))
+                    }
                 }
             },
             Condition::Drifted => {
-                @if let Some(drift) = &host.drift {
+                @if let Some(drift) = &minion.drift {
                     @let states = plural(u64::from(drift.states), "state");
-                    "A plan found " (states_link(&host.id, &format!("drift in {states}")))
+                    "A plan found " (states_link(&minion.id, &format!("drift in {states}")))
                     " " (age(drift.checked, now)) "."
                 }
             },
             Condition::Offline => {
-                @if host.presence == Presence::Unknown {
+                @if minion.presence == Presence::Unknown {
                     "It is not known whether the minion is connected."
-                } @else if let Some(since) = host.since {
+                } @else if let Some(since) = minion.since {
                     "The minion disconnected " (age(since, now)) "."
                 } @else {
                     "The minion is not connected to any master."
                 }
             },
             Condition::LowDisk => {
-                @if let Some(usage) = &host.low_disk { (usage) "." }
+                @if let Some(usage) = &minion.low_disk { (usage) "." }
             },
-            Condition::Frozen => { "A freeze stops state runs on this host." },
+            Condition::Frozen => {
+                @let path = Path::new("/ui/freezes").query("target", &minion.id);
+                "A " a href=(path) { "freeze" } " stops state runs on this minion."
+            },
             Condition::NoRecentRun => {
-                @if let Some(run) = &host.last_run {
+                @if let Some(run) = &minion.last_run {
                     "The last state run was " (age(run.time, now)) "."
                 } @else {
-                    "No state run of this host is known."
+                    "No state run of this minion is known."
                 }
             },
             Condition::Healthy => {},
@@ -97,15 +108,15 @@ pub(super) fn run_badge(run: &StateRun) -> Markup {
     badge(tone, run.result())
 }
 
-/// Renders the result and the age of the last state run of `host`, with a link to its details.
-pub(super) fn last_run(host: &HostView, now: LogicalTime) -> Markup {
-    let Some(run) = &host.last_run else {
+/// Renders the result and the age of the last state run of `minion`, with a link to its details.
+pub(super) fn last_run(minion: &MinionView, now: LogicalTime) -> Markup {
+    let Some(run) = &minion.last_run else {
         return html! { span class="soft" { "none yet" } };
     };
 
     html! {
         a class=[(!run.success).then_some("failure")]
-            href=(minion_path(&host.id).segment("states")) { (run.result()) }
+            href=(minion_path(&minion.id).segment("states")) { (run.result()) }
         " " span class="ago" { (age(run.time, now)) }
     }
 }
@@ -115,7 +126,7 @@ pub(super) fn age(time: LogicalTime, now: LogicalTime) -> Markup {
     html! { time datetime=(time) title=(time) { (human(now.since(time))) " ago" } }
 }
 
-/// Renders the labels of a host, each as `name=value`.
+/// Renders the labels of a minion, each as `name=value`.
 pub(super) fn label_list(labels: &Labels) -> Markup {
     html! {
         @if labels.is_empty() { span class="soft" { (NO_VALUE) } }

@@ -7,8 +7,10 @@ use crate::components::{Tone, WIDE_COLUMN, badge, fact, table};
 use crate::html::Path;
 use crate::json;
 use crate::layout::{Freshness, Page, Tab};
+use crate::notices::prose;
 use crate::session::Viewer;
 use crate::text::NO_VALUE;
+use crate::titles::capitalised;
 use axum::extract::State;
 use axum::response::Response;
 use maud::{Markup, html};
@@ -50,7 +52,10 @@ pub(super) fn list_body(reports: &[ReportSummary]) -> Markup {
     let columns = ["Report", "Scenario", "Verdict", "Started"];
 
     html! {
-        p { "Drills are started from the command line. To list the scenarios, run " code { "saltern drill list" } "." }
+        p {
+            "Drills are started from the command line. To list the scenarios, run "
+            code { "saltern drill list" } "."
+        }
         @if reports.is_empty() {
             p class="empty" { "This master has no drill reports yet." }
         } @else {
@@ -69,7 +74,7 @@ fn report_row(report: &ReportSummary) -> Markup {
             th scope="row" { a href=(path) { (report.name) } }
             td { (report.scenario.as_deref().unwrap_or(NO_VALUE)) }
             td { (verdict_badge(report.verdict.as_deref())) }
-            td { (report.started.as_deref().unwrap_or(NO_VALUE)) }
+            td { (prose(report.started.as_deref().unwrap_or(NO_VALUE))) }
         }
     }
 }
@@ -143,13 +148,7 @@ fn is_scalar(value: &Value) -> bool {
 
 /// Turns the name of a field into a label. For example, `write_gap_ms` becomes "Write gap ms".
 fn field_label(name: &str) -> String {
-    let spaced = name.replace('_', " ");
-    let mut characters = spaced.chars();
-
-    match characters.next() {
-        Some(first) => first.to_uppercase().chain(characters).collect(),
-        None => String::new(),
-    }
+    capitalised(&name.replace('_', " "))
 }
 
 /// Renders the value of the field `name`. A field of the report itself has `depth` 1.

@@ -75,9 +75,9 @@ fn past_events(tags: &str, history: &EventHistory) -> Markup {
             tr {
                 td { (event_link(event.cursor())) }
                 td { (timestamp(event.time)) }
-                td { (event.tag) }
-                td { (event.sender()) }
-                td { code { (truncate(&event.data.to_string(), DATA_CHARS_MAX)) } }
+                td class="tag" { (event.tag) }
+                td class="wide" { (event.sender()) }
+                td class="wide" { code { (truncate(&event.data.to_string(), DATA_CHARS_MAX)) } }
             }
         }
     };
@@ -91,7 +91,7 @@ fn past_events(tags: &str, history: &EventHistory) -> Markup {
         @if history.events.is_empty() {
             p { "No event on this page matches." }
         } @else {
-            (table("Past events, newest first", &["Id", "Time", "Tag", "Sender", "Data"], rows))
+            (table("Past events, newest first", &["Id", "Time", "Tag", "~Sender", "~Data"], rows))
         }
         @if let Some(next) = history.next {
             @let older = Path::new("/ui/events").query("tags", tags).query("before", next);
@@ -111,7 +111,7 @@ fn live_events() -> Markup {
         noscript {
             p {
                 "Live events require JavaScript. To watch events in a terminal, run "
-                code { "saltern event watch" }
+                code { "saltern event follow" }
             }
         }
         div class="row script-only" {

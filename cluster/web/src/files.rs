@@ -1,9 +1,12 @@
 //! The page for file and pillar environments: their sources, their revisions, and which masters
 //! have each revision. It also lists the minion binaries, which the masters store in the same way.
 
-use crate::components::{Tone, badge, live_section, table, timestamp};
-use crate::html::Path;
+use crate::components::{
+    Tone, badge, environment_path, live_section, revision_path, table, timestamp,
+};
 use crate::layout::{Freshness, Page, Tab, all_events};
+use crate::notices::prose;
+use crate::revision::View;
 use crate::session::Viewer;
 use axum::Extension;
 use axum::extract::State;
@@ -108,21 +111,26 @@ fn overview(environments: &[EnvironmentRecord], replicas: &Replicas) -> Markup {
     if environments.is_empty() {
         return html! {
             p class="empty" {
-                "No files have been published yet. To publish a state tree, run " code { "saltern files push DIR" }
+                "No files have been published yet. To publish a state tree, use "
+                code { "saltern files push" } "."
             }
         };
     }
 
     let rows = html! {
         @for EnvironmentRecord { tree, name, current, stale, protected, .. } in environments {
-            @let path = Path::new("/ui/files").query("tree", tree).query("environment", name);
+            @let path = environment_path(*tree, name);
             tr {
                 th scope="row" {
                     a href=(path) { (tree) "/" (name) }
                     @if *protected { " " (badge(Tone::Good, "protected")) }
                     @if !stale.is_empty() { " " (badge(Tone::Warn, "stale")) }
                 }
-                td { (commit_id(current.commit)) }
+                td {
+                    a href=(revision_path(*tree, name, current.version)) {
+                        (commit_id(current.commit))
+                    }
+                }
                 (revision_cells(*tree, current, replicas))
             }
         }
@@ -170,7 +178,7 @@ fn environment_details(
     let source_columns = ["Source", "Kind", "Commit", "~Watched by"];
     let revision_columns = [
         "Revision",
-        "Hosts",
+        "Minions",
         "Masters",
         "~Description",
         "~Published by",
@@ -186,10 +194,11 @@ fn environment_details(
         @for stale in &environment.stale {
             p {
                 (badge(Tone::Warn, "stale")) " since " (timestamp(stale.since)) ": "
-                code { (stale.source) } ": " (stale.reason)
+                code { (stale.source) } ": " (prose(&stale.reason))
             }
         }
         (freeze_warning(environment))
+        @for warning in &environment.warnings { p class="alert warn" { (prose(&warning.message)) } }
         (table("Sources in order of priority: a file comes from the first source that has \
                 it", &source_columns, html! {
             @for source in &environment.current.sources { (source_row(source)) }
@@ -204,15 +213,24 @@ fn environment_details(
         (table("Revisions that jobs can use, newest first", &revision_columns, html! {
             @for summary in summaries {
                 @let revision = &summary.revision;
+                @let path = revision_path(environment.tree, &environment.name, revision.version);
                 tr {
                     th scope="row" {
-                        (commit_id(revision.commit))
+                        a href=(path) { (commit_id(revision.commit)) }
                         @if revision.is_staged { " " (badge(Tone::Busy, "staged")) }
-                        @if environment.protected && *revision == environment.current {
+                        @if *revision == environment.current {
                             " " (badge(Tone::Good, "current"))
                         }
                     }
-                    td { (summary.hosts) }
+                    td {
+                        @if summary.minions == 0 {
+                            "0"
+                        } @else {
+                            a href=(path.query("view", View::Minions.as_str())) {
+                                (summary.minions)
+                            }
+                        }
+                    }
                     (revision_cells(environment.tree, revision, replicas))
                     td class="wide" { (summary.changed_text()) }
                 }
@@ -225,7 +243,7 @@ fn environment_details(
 fn freeze_warning(record: &EnvironmentRecord) -> Markup {
     html! {
         @if let Some(notice) = record.freeze_notice() {
-            p class="alert warn" { (notice) }
+            p class="alert warn" { (prose(notice)) " " a href="/ui/freezes" { "Show the freeze" } }
         }
     }
 }
@@ -234,7 +252,13 @@ fn freeze_warning(record: &EnvironmentRecord) -> Markup {
 fn staged_note(record: &EnvironmentRecord) -> Markup {
     let Some(newest) = record.staged.first() else { return html! {} };
     let staged = StagedRevision::of(record.tree, &record.name, newest);
-    html! { p class="alert warn" { (staged.waiting_text()) } }
+    let path = revision_path(record.tree, &record.name, newest.version);
+
+    html! {
+        p class="alert warn" {
+            (prose(staged.waiting_text())) " " a href=(path) { "Show its changes" }
+        }
+    }
 }
 
 fn source_row(source: &Source) -> Markup {

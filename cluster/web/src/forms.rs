@@ -3,7 +3,9 @@
 //! A form is a struct of strings, exactly as the user typed them. If a value is invalid, the page
 //! can therefore show the form again with nothing lost.
 
-use crate::components::{code, fact, form_key_field, hidden_field, labelled, select_field};
+use crate::components::{fact, form_key_field, hidden_field, labelled, select_field};
+use crate::long_lists::target_code;
+use crate::notices::prose;
 use crate::session::Viewer;
 use axum::http::StatusCode;
 use axum::response::Response;
@@ -90,7 +92,7 @@ impl TargetFields {
     /// Renders the target for a description list.
     pub fn fact(&self) -> Markup {
         html! {
-            (fact("Target", code(&self.target)))
+            (fact("Target", target_code(&self.target)))
             @if !self.kind.is_empty() { (fact("Target type", &self.kind)) }
         }
     }
@@ -224,7 +226,7 @@ pub fn correctable(error: HttpError) -> Result<HttpError, HttpError> {
 pub fn problem_alert(problem: Option<&HttpError>) -> Markup {
     html! {
         @if let Some(HttpError(error)) = problem {
-            p class="alert bad" role="alert" { (error.message) }
+            p class="alert bad" role="alert" { (prose(&error.message)) }
         }
     }
 }

@@ -2,12 +2,14 @@
 //! freeze and unfreeze minions, and the confirmations that lift the other freezes.
 
 use crate::components::{
-    form_key_field, hidden_field, labelled, live_section, select_field, table, timestamp,
-    timestamp_with_age,
+    environment_path, form_key_field, hidden_field, labelled, live_section, select_field, table,
+    timestamp, timestamp_with_age,
 };
-use crate::forms::{change_fields, new_request_id};
+use crate::forms::{change_fields, new_request_id, parse_target_kind};
 use crate::html::Path;
 use crate::layout::{Freshness, Page, Tab, all_events};
+use crate::long_lists::{minion_list, target_code};
+use crate::notices::{prose, resource_path};
 use crate::session::{PostedForm, Viewer, redirect};
 use axum::Extension;
 use axum::extract::State;
@@ -26,7 +28,7 @@ use saltern_model::access::Role;
 use saltern_model::freeze::{FreezeScope, FreezeView, REASON_BYTES_MAX};
 use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::io::draw;
-use saltern_wire::target::Target;
+use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::text::plural;
 use saltern_wire::{LogicalTime, RequestId};
 use serde::Deserialize;
@@ -51,9 +53,12 @@ const LIFT_RESTORE: &str = "/ui/freezes/restore/lift";
 /// The query parameters of the page.
 #[derive(Debug, Default, Deserialize)]
 pub struct Parameters {
-    /// The glob of minion ids to which the lists are limited, and which fills in the forms.
+    /// The target to which the lists are limited, and which fills in the forms.
     #[serde(default)]
     target: String,
+    /// The kind of the target, as the forms name it. The default is a glob.
+    #[serde(default)]
+    kind: String,
 }
 
 /// The environment to unfreeze, both in a link and in the confirmed form.
@@ -73,7 +78,12 @@ pub async fn show(
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
     let target = Some(parameters.target.clone()).filter(|target| !target.is_empty());
-    let query = Query(ObstacleQuery { target, ..ObstacleQuery::default() });
+    let kind = parse_target_kind(&parameters.kind)?;
+    let query = Query(ObstacleQuery {
+        kind: target.is_some().then_some(kind),
+        target,
+        ..ObstacleQuery::default()
+    });
     let answer = obstacles::list(State(Arc::clone(&api)), operator, query, fresh).await?;
     let (freshness, report) = Freshness::split(answer);
     let now = freshness.now(&api);
@@ -82,16 +92,16 @@ pub async fn show(
     let request_id = || RequestId::from_bytes(draw(&*api.io.entropy));
     let body = html! {
         @if !parameters.target.is_empty() {
-            p class="hint" {
-                "Only for " code { (parameters.target) } ". "
+            div class="hint names" {
+                "Only for " (target_code(&parameters.target)) ". "
                 a href="/ui/freezes" { "Show all minions" }
             }
         }
         (live_section("freezes", freezes_table(&viewer, &report.freezes, now)))
         (live_section("obstacles", obstacles_section(&report)))
         @if viewer.has_role(Role::Operator) {
-            (freeze_form(&viewer, &parameters.target, request_id()))
-            (unfreeze_form(&viewer, &parameters.target, request_id()))
+            (freeze_form(&viewer, &parameters, kind, request_id()))
+            (unfreeze_form(&viewer, &parameters, kind, request_id()))
         }
     };
 
@@ -114,7 +124,7 @@ pub async fn change(
     Extension(form): Extension<PostedForm>,
 ) -> Result<Response, HttpError> {
     let request_id = ClientRequestId::new(form.field("request").parse::<RequestId>()?);
-    let target = Target::glob(form.field("target"));
+    let target = Target::new(parse_target_kind(form.field("kind"))?, form.field("target"));
     let invalid = |name: &str| {
         let message = format!("invalid {name} {:?} in the form; reload the page", form.field(name));
         HttpError::new(ApiErrorCode::Invalid, message)
@@ -229,7 +239,7 @@ fn confirmation(
 
 fn redirect_to_list(freshness: &Freshness) -> Response {
     // With `revision`, the next page waits until its master has applied this change.
-    redirect(&Path::new("/ui/freezes").query("revision", freshness.revision))
+    redirect(&Path::new("/ui/freezes").query("log_index", freshness.log_index))
 }
 
 /// Returns the path of the page that lifts a freeze of `scope`. Returns `None` for minions, which
@@ -251,10 +261,22 @@ fn obstacles_section(report: &ObstacleReport) -> Markup {
     let rows = html! {
         @for obstacle in &report.obstacles {
             tr {
-                th scope="row" { (obstacle.minions_text()) }
-                td { (obstacle.source) }
+                th scope="row" {
+                    @match &obstacle.minions {
+                        Some(minions) => { (minion_list(minions)) },
+                        None => { (obstacle.minions_text()) },
+                    }
+                }
+                td {
+                    @match &obstacle.about {
+                        Some(about) => {
+                            a href=(resource_path(about)) { (prose(&obstacle.source)) }
+                        },
+                        None => { (prose(&obstacle.source)) },
+                    }
+                }
                 td { (obstacle.blocks) }
-                td { (obstacle.remedy) }
+                td { (prose(&obstacle.remedy)) }
             }
         }
     };
@@ -267,7 +289,7 @@ fn obstacles_section(report: &ObstacleReport) -> Markup {
         } @else {
             (table(&caption, &columns, rows))
         }
-        @for unchecked in &report.unchecked { p class="hint" { (unchecked.to_string()) } }
+        @for unchecked in &report.unchecked { p class="hint" { (prose(unchecked)) } }
     }
 }
 
@@ -279,7 +301,7 @@ fn freezes_table(viewer: &Viewer, freezes: &[FreezeView], now: LogicalTime) -> M
     let rows = html! {
         @for view in freezes {
             tr {
-                th scope="row" { (view.scope_text()) }
+                th scope="row" { (scope_links(view)) }
                 td { (view.freeze.blocks.as_str()) }
                 td {
                     @if let Some(id) = view.freeze.owner.rollout() {
@@ -288,7 +310,7 @@ fn freezes_table(viewer: &Viewer, freezes: &[FreezeView], now: LogicalTime) -> M
                         (view.freeze.owner)
                     }
                 }
-                td { (view.freeze.reason_text()) }
+                td { (prose(view.freeze.reason_text())) }
                 td class="wide" { (timestamp_with_age(view.freeze.since, now)) }
                 td {
                     @if let Some(until) = view.freeze.until {
@@ -307,17 +329,33 @@ fn freezes_table(viewer: &Viewer, freezes: &[FreezeView], now: LogicalTime) -> M
     table(&plural(freezes.len(), "freeze"), &columns, rows)
 }
 
-fn freeze_form(viewer: &Viewer, target: &str, request_id: RequestId) -> Markup {
+/// Renders what a freeze covers, with links to its minions or to its environment.
+fn scope_links(view: &FreezeView) -> Markup {
+    match &view.scope {
+        FreezeScope::Minions => minion_list(&view.minions),
+        FreezeScope::Environment { tree, name } => {
+            html! { a href=(environment_path(*tree, name)) { (view.scope_text()) } }
+        }
+        FreezeScope::Cluster => html! { (view.scope_text()) },
+    }
+}
+
+fn freeze_form(
+    viewer: &Viewer,
+    target: &Parameters,
+    kind: TargetKind,
+    request_id: RequestId,
+) -> Markup {
     let reason = html! { input name="reason" id="reason" required maxlength=(REASON_BYTES_MAX); };
     let kinds = [("all", "all state runs"), ("automatic", "only automatic runs")];
     html! {
-        h2 { "Freeze minions" }
+        h2 id="freeze" { "Freeze minions" }
         p { "A frozen minion applies no states. Dry runs and other functions still work." }
         form class="row" method="post" action="/ui/freezes/change" {
             (form_key_field(viewer))
             (hidden_field("operation", "freeze"))
             (hidden_field("request", request_id))
-            (target_field("freeze-target", target))
+            (target_field("freeze-target", target, kind))
             (labelled("reason", "Reason", reason))
             (select_field("duration", "Duration", &DURATIONS, ""))
             (select_field("blocks", "Blocks", &kinds, "all"))
@@ -326,26 +364,41 @@ fn freeze_form(viewer: &Viewer, target: &str, request_id: RequestId) -> Markup {
     }
 }
 
-fn unfreeze_form(viewer: &Viewer, target: &str, request_id: RequestId) -> Markup {
+fn unfreeze_form(
+    viewer: &Viewer,
+    target: &Parameters,
+    kind: TargetKind,
+    request_id: RequestId,
+) -> Markup {
     let owners = [("own", "only mine"), ("all", "those of all operators")];
     html! {
-        h2 { "Unfreeze minions" }
+        h2 id="unfreeze" { "Unfreeze minions" }
         p { "Refused runs are not repeated. Jobs that still wait for a minion may run." }
         form class="row" method="post" action="/ui/freezes/change" {
             (form_key_field(viewer))
             (hidden_field("operation", "unfreeze"))
             (hidden_field("request", request_id))
-            (target_field("unfreeze-target", target))
+            (target_field("unfreeze-target", target, kind))
             (select_field("whose", "Freezes to lift", &owners, "own"))
             button class="danger" { "Unfreeze" }
         }
     }
 }
 
-fn target_field(id: &'static str, target: &str) -> Markup {
+/// Renders the input for the target in `parameters`, which is of `kind`.
+fn target_field(id: &'static str, parameters: &Parameters, kind: TargetKind) -> Markup {
+    let label = if kind == TargetKind::Glob {
+        "Minion id or glob".to_owned()
+    } else {
+        format!("Target ({})", kind.as_str())
+    };
     let control = html! {
-        input name="target" id=(id) value=(target) placeholder="web-*" required
+        input name="target" id=(id) value=(parameters.target) placeholder="web-*" required
             spellcheck="false" autocapitalize="off";
     };
-    labelled(id, "Minion id or glob", control)
+
+    html! {
+        (hidden_field("kind", &parameters.kind))
+        (labelled(id, &label, control))
+    }
 }

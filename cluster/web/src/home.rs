@@ -1,16 +1,18 @@
-//! The home page: the hosts by condition, what needs an operator, what is running, the hosts with
-//! the worst figures, and then the masters.
+//! The home page: the minions by condition, what needs an operator, what is running, the minions
+//! with the worst figures, and one line about the masters.
 //!
-//! The page says that there are no problems only if no host, recent job, rollout, orchestration or
-//! master has one. It counts only what the user may read.
+//! The page says that there are no problems only if no minion, recent job, rollout, orchestration
+//! or master has one. It counts only what the user may read.
 
-use crate::cluster::{self, Masters};
 use crate::components::{Tone, badge, job_path, live_section, minion_link, minion_path, table};
 use crate::conditions::{condition_badges, condition_reason, condition_tone};
-use crate::hosts::{Filter, offline_caveat};
 use crate::layout::{Freshness, Page, Tab, all_events};
-use crate::rankings::{RANKED_HOSTS, busiest_hosts, running_out_of_disk};
+use crate::masters;
+use crate::minions::{Filter, offline_caveat};
+use crate::notices::problem_list;
+use crate::rankings::{RANKED_MINIONS, busiest_minions, running_out_of_disk};
 use crate::session::Viewer;
+use crate::titles::job_action;
 use crate::work::Work;
 use axum::Extension;
 use axum::extract::State;
@@ -18,57 +20,59 @@ use axum::response::Response;
 use maud::{Markup, html};
 use saltern_api::http::{HttpError, Operator, Query};
 use saltern_api::routes::extract::Fresh;
-use saltern_api::routes::host;
-use saltern_api::routes::{Api, statistics};
-use saltern_api_types::JobOutcome;
-use saltern_api_types::host::{Condition, HostCounts, HostOrder, HostPage};
-use saltern_api_types::query::HostQuery;
+use saltern_api::routes::{Api, minion, statistics};
+use saltern_api_types::minion::{Condition, MinionCounts, MinionList, MinionOrder};
+use saltern_api_types::query::MinionQuery;
 use saltern_api_types::statistics::{RankBy, Ranking};
+use saltern_api_types::{ClusterStatus, JobOutcome};
 use saltern_wire::text::plural;
 use saltern_wire::{LogicalTime, MinionId};
 use std::sync::Arc;
 
-/// The most hosts that the page names as needing attention. The list of hosts has the others.
-const NAMED_HOSTS_MAX: u32 = 8;
+/// The most minions that the page names as needing attention. The list of minions has the others.
+const NAMED_MINIONS_MAX: u32 = 8;
 
 /// The data of the home page.
 pub(super) struct Home {
-    /// The counts of all hosts, and the hosts with the most serious conditions.
-    pub(super) hosts: HostPage,
-    /// The hosts with a Nagios check that does not report OK, ordered by id.
+    /// The counts of all minions, and the minions with the most serious conditions.
+    pub(super) minions: MinionList,
+    /// The minions with a Nagios check that does not report OK, ordered by id.
     pub(super) failing_checks: Vec<MinionId>,
-    /// The hosts with the worst figures.
+    /// The minions with the worst figures.
     pub(super) rankings: Vec<Ranking>,
     /// The open and the recent jobs, rollouts and orchestrations.
     pub(super) work: Work,
     /// The state of the masters.
-    pub(super) masters: Masters,
+    pub(super) status: ClusterStatus,
+    /// The number of keys that wait for a decision.
+    pub(super) pending_keys: u64,
 }
 
-/// Serves `GET /ui/`. Fails if the API cannot report the state of the hosts, jobs or masters.
+/// Serves `GET /ui/`. Fails if the API cannot report the state of the minions, jobs or masters.
 pub async fn show(
     State(api): State<Arc<Api>>,
     viewer: Viewer,
     operator: Extension<Operator>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    let query = Query(HostQuery {
-        sort: Some(HostOrder::Condition),
-        limit: Some(NAMED_HOSTS_MAX),
-        ..HostQuery::default()
+    let query = Query(MinionQuery {
+        sort: Some(MinionOrder::Condition),
+        limit: Some(NAMED_MINIONS_MAX),
+        ..MinionQuery::default()
     });
 
     // The other reads happen while the masters are probed, which takes a round trip.
-    let (masters, hosts, failing_checks, rankings, work) = futures::try_join!(
-        Masters::read(&api, operator.scope.clone()),
-        host::list(State(Arc::clone(&api)), operator.clone(), query, fresh),
-        hosts_with_failing_checks(&api, operator.0.clone()),
-        statistics::rankings(&api, &operator, None, &RankBy::ALL, RANKED_HOSTS),
+    let ((_, status), minions, failing_checks, rankings, work) = futures::try_join!(
+        masters::read_status(&api, operator.scope.clone()),
+        minion::list(State(Arc::clone(&api)), operator.clone(), query, fresh),
+        minions_with_failing_checks(&api, operator.0.clone()),
+        statistics::rankings(&api, &operator, None, &RankBy::ALL, RANKED_MINIONS),
         Work::read(&api, &operator),
     )?;
-    let (freshness, hosts) = Freshness::split(hosts);
+    let (freshness, minions) = Freshness::split(minions);
     let (_, rankings) = Freshness::split(rankings);
-    let home = Home { hosts, failing_checks, rankings, work, masters };
+    let pending_keys = api.consensus.tables().counts().pending;
+    let home = Home { minions, failing_checks, rankings, work, status, pending_keys };
     let now = freshness.now(&api);
 
     let page = Page {
@@ -81,8 +85,8 @@ pub async fn show(
     Ok(page.respond(&api, &viewer))
 }
 
-/// Returns the hosts that `operator` may read and whose recent sample has a failing Nagios check.
-async fn hosts_with_failing_checks(
+/// Returns the minions that `operator` may read and whose recent sample has a failing Nagios check.
+async fn minions_with_failing_checks(
     api: &Arc<Api>,
     operator: Operator,
 ) -> Result<Vec<MinionId>, HttpError> {
@@ -104,13 +108,14 @@ async fn hosts_with_failing_checks(
 pub(super) fn body(home: &Home, now: LogicalTime) -> Markup {
     html! {
         (live_section("home-now", html! {
-            (count_tiles(home.hosts.counts))
-            @if home.hosts.counts.of(Condition::Offline) > 0 {
-                (offline_caveat(home.hosts.coverage))
+            (count_tiles(home.minions.counts))
+            @if home.minions.counts.of(Condition::Offline) > 0 {
+                (offline_caveat(home.minions.coverage()))
             }
-            (problem_list(home))
+            (problems(home))
+            (masters::status_line(&home.status))
         }))
-        (live_section("home-hosts", troubled_hosts(&home.hosts, now)))
+        (live_section("home-minions", troubled_minions(&home.minions, now)))
         (live_section("home-work", home.work.render(now)))
         (live_section("home-usage", html! {
             (running_out_of_disk(&home.rankings))
@@ -118,17 +123,16 @@ pub(super) fn body(home: &Home, now: LogicalTime) -> Markup {
                 h2 { "Highest usage" }
                 a href="/ui/statistics" { "Graphs" }
             }
-            (busiest_hosts(&home.rankings))
+            (busiest_minions(&home.rankings))
         }))
-        (cluster::sections(&home.masters))
     }
 }
 
-/// Renders the number of hosts in each condition as a link to their list. A count of zero has no
+/// Renders the number of minions in each condition as a link to their list. A count of zero has no
 /// colour, so that the others stand out.
-fn count_tiles(counts: HostCounts) -> Markup {
+fn count_tiles(counts: MinionCounts) -> Markup {
     html! {
-        ul class="tiles" aria-label="Hosts by condition" {
+        ul class="tiles" aria-label="Minions by condition" {
             @for condition in Condition::ALL {
                 @let count = counts.of(condition);
                 @let tone = if count == 0 { Tone::Plain } else { condition_tone(condition) };
@@ -147,25 +151,28 @@ fn count_tiles(counts: HostCounts) -> Markup {
     }
 }
 
-/// Renders the problems that need an operator, with errors before warnings. The conditions of hosts
-/// are not repeated here, but they keep the page from saying that there are no problems.
-fn problem_list(home: &Home) -> Markup {
-    let mut errors: Vec<Markup> = Vec::new();
-    errors.extend(cluster::errors(&home.masters.status).iter().map(|error| html! { (error) }));
+/// Renders the problems that need an operator, with errors before warnings. The conditions of
+/// minions are not repeated here, but they keep the page from saying that there are no problems.
+fn problems(home: &Home) -> Markup {
+    let mut errors = masters::errors(&home.status, |_| true);
     errors.extend(failed_jobs(&home.work));
 
-    let (linked, mut warnings): (Vec<_>, Vec<_>) = home.work.warnings().into_iter().unzip();
+    // The page's own warning about a rollout or an orchestration replaces that of the status.
+    let (described, mut warnings): (Vec<String>, Vec<Markup>) =
+        home.work.warnings().into_iter().unzip();
     warnings.extend(failing_checks(&home.failing_checks));
-    warnings.extend(cluster::warnings(&home.masters.status, home.masters.pending_keys, &linked));
+    warnings.extend(masters::warnings(&home.status, |other| !described.contains(&other.subject)));
+    if home.pending_keys > 0 {
+        let keys = plural(home.pending_keys, "key");
+        warnings.push(html! {
+            a href="/ui/keys" { (keys) " waiting to be accepted or rejected" } "."
+        });
+    }
 
-    let counts = home.hosts.counts;
+    let counts = home.minions.counts;
     html! {
-        @if !errors.is_empty() || !warnings.is_empty() {
-            ul class="troubles" aria-label="Problems" {
-                @for error in &errors { li class="bad" { (error) } }
-                @for warning in &warnings { li class="warn" { (warning) } }
-            }
-        } @else if counts.healthy == counts.all {
+        (problem_list(&errors, &warnings))
+        @if errors.is_empty() && warnings.is_empty() && counts.healthy == counts.all {
             p class="calm" { (badge(Tone::Good, "No problems found.")) }
         }
     }
@@ -178,60 +185,60 @@ fn failed_jobs(work: &Work) -> Option<Markup> {
     let others = failed.count();
 
     Some(html! {
-        "A recent job, " a href=(job_path(newest.jid)) { (newest.function) }
-        ", failed on " (newest.failed) " of " (plural(newest.targeted, "host")) "."
+        "A recent job, " a href=(job_path(newest.jid)) { (job_action(newest)) }
+        ", failed on " (newest.failed) " of " (plural(newest.targeted, "minion")) "."
         @if others > 0 {
             " So did " a href="/ui/jobs?outcome=failed" { (plural(others, "other job")) } "."
         }
     })
 }
 
-/// Names the first of the `hosts` with failing checks, or returns `None` if there are none.
-fn failing_checks(hosts: &[MinionId]) -> Option<Markup> {
-    let named = hosts.chunks(NAMED_HOSTS_MAX as usize).next()?;
+/// Names the first of the `minions` with failing checks, or returns `None` if there are none.
+fn failing_checks(minions: &[MinionId]) -> Option<Markup> {
+    let named = minions.chunks(NAMED_MINIONS_MAX as usize).next()?;
 
     Some(html! {
-        "Nagios checks are failing on " (plural(hosts.len(), "host")) ":"
+        "Nagios checks are failing on " (plural(minions.len(), "minion")) ":"
         @for (index, id) in named.iter().enumerate() {
             @if index > 0 { "," }
             " " a href=(minion_path(id)) { (id) }
         }
-        @if hosts.len() > named.len() { " and " (hosts.len() - named.len()) " more" }
+        @if minions.len() > named.len() { " and " (minions.len() - named.len()) " more" }
         "."
     })
 }
 
-/// Renders the hosts of `page` that are not healthy, each with the reason for its most serious
-/// condition. Renders nothing if all hosts are healthy.
-fn troubled_hosts(page: &HostPage, now: LogicalTime) -> Markup {
+/// Renders the minions of `page` that are not healthy, each with the reason for its most serious
+/// condition. Renders nothing if all minions are healthy.
+fn troubled_minions(page: &MinionList, now: LogicalTime) -> Markup {
     let count = page.counts.all.saturating_sub(page.counts.healthy);
     if count == 0 {
         return Markup::default();
     }
 
-    let troubled = page.hosts.iter().filter(|host| host.conditions != [Condition::Healthy]);
+    let troubled = page.minions.iter().filter(|minion| minion.conditions != [Condition::Healthy]);
     let shown = troubled.clone().count();
-    let caption = format!("{shown} of {}, most serious first", plural(count, "host"));
+    let caption = format!("{shown} of {}, most serious first", plural(count, "minion"));
     let rows = html! {
-        @for host in troubled {
+        @for minion in troubled {
             tr {
-                th scope="row" { (minion_link(&host.id)) }
-                td { (condition_badges(host)) }
+                th scope="row" { (minion_link(&minion.id)) }
+                td { (condition_badges(minion)) }
                 td class="wide reason" {
-                    @if let Some(worst) = host.conditions.first() {
-                        (condition_reason(host, *worst, now))
+                    @if let Some(worst) = minion.conditions.first() {
+                        (condition_reason(minion, *worst, now))
                     }
                 }
             }
         }
     };
 
-    let by_condition = Filter { sort: HostOrder::Condition, ..Filter::default() };
+    let by_condition = Filter { sort: MinionOrder::Condition, ..Filter::default() };
     html! {
         div class="heading" {
-            h2 { "Hosts that need attention" }
-            a href=(by_condition.path()) { "All hosts" }
+            h2 { "Minions that need attention" }
+            a href=(by_condition.path()) { "All minions" }
         }
-        div class="dense" { (table(&caption, &["Host", "Condition", "~Reason"], rows)) }
+        div class="dense" { (table(&caption, &["Minion", "Condition", "~Reason"], rows)) }
     }
 }

@@ -1,14 +1,20 @@
 //! The pages for jobs: the list, one job, one minion's result, and pausing or killing a job.
 
 use crate::components::{
-    Tone, badge, cause_links, code, coverage_warning, fact, form_key_field, hidden_field, job_link,
-    job_path, live_section, minion_path, result_link, subject_link, table, timestamp,
+    Tone, badge, cause_links, code, coverage_warning, fact, form_key_field, hidden_field, job_path,
+    live_section, minion_path, result_link, subject_link, table, timestamp, timestamp_of_millis,
     timestamp_with_age,
 };
 use crate::html::Path;
+use crate::job_action::{Action, ConfirmParameters};
+use crate::job_badge::job_badge;
 use crate::job_filter::ListParameters;
 use crate::layout::{Freshness, Page, Tab, all_events};
+use crate::long_lists::{folded_table, target_code};
+use crate::notices::prose;
+use crate::operations::{OperationRow, Operations, jobs_beneath};
 use crate::session::{PostedForm, Viewer, redirect};
+use crate::titles::{job_action, job_title};
 use crate::{json, states};
 use axum::Extension;
 use axum::extract::{self, State};
@@ -18,11 +24,11 @@ use saltern_api::http::{HttpError, JsonBody, Operator, PathPart, Query};
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::{Api, changes, history, job, job_control};
 use saltern_api_types::changes::JobChanges;
+use saltern_api_types::operations::{JobEntry, group_jobs};
 use saltern_api_types::query::JobHistoryQuery;
-use saltern_api_types::wording::millis_text;
 use saltern_api_types::{
-    ApiErrorCode, GiveUpRequest, HistoryStepKind, JobHistory, JobOutcome, JobPage, JobState,
-    JobSummary, JobView, MissingMinion, ReturnView,
+    ApiErrorCode, GiveUpRequest, HistoryStepKind, JobHistory, JobPage, JobState, JobSummary,
+    JobView, MissingMinion, ReturnView,
 };
 use saltern_delivery::watch::Returns;
 use saltern_model::access::Role;
@@ -37,7 +43,7 @@ use std::sync::Arc;
 /// The number of jobs on one page of the list.
 const JOBS_PER_PAGE: usize = 50;
 
-/// The most minions in one table of a job. More rows with long values make the browser stall.
+/// The most returns on one page of a job. More rows with long values make the browser stall.
 const ROWS_MAX: usize = 200;
 
 /// The most characters of a job's command line or target that the list shows.
@@ -61,41 +67,58 @@ pub async fn list(
             return page.explain_invalid(&api, &viewer, error);
         }
     };
-    let response = job::list(State(Arc::clone(&api)), operator, Query(query), fresh).await?;
+    let response =
+        job::list(State(Arc::clone(&api)), operator.clone(), Query(query), fresh).await?;
     let (freshness, jobs) = Freshness::split(response);
     let now = freshness.now(&api);
+
+    let mut operations = Operations::default();
+    operations.add_for(&api, &operator, &jobs.jobs).await;
 
     let page = Page {
         title: "Jobs",
         tab: Tab::Jobs,
         freshness: Some(freshness),
         stream: Some(all_events()),
-        body: list_body(&viewer, &jobs, &parameters, now),
+        body: list_body(&viewer, &jobs, &operations, &parameters, now),
     };
 
     Ok(page.respond(&api, &viewer))
 }
 
-/// Renders one page of the list of jobs, below the links that filter it.
+/// Renders one page of the list of jobs, below the links that filter it. The jobs of one of the
+/// `operations` are listed beneath its row.
 pub(super) fn list_body(
     viewer: &Viewer,
     page: &JobPage,
+    operations: &Operations,
     parameters: &ListParameters,
     now: LogicalTime,
 ) -> Markup {
     let older_jobs = page.next.map(|jid| parameters.next_page(jid));
 
     // A leading `~` hides the column on narrow screens.
-    let columns = ["~Job", "Outcome", "Function", "~Target", "~User", "~Submitted", "~Returned"];
+    let columns = ["Job", "Outcome", "~Target", "~User", "~Submitted", "~Progress"];
+    let entries = group_jobs(&page.jobs);
+    let rows = html! {
+        @for entry in &entries {
+            @match entry {
+                JobEntry::Job(job) => { (job_row(job, now)) },
+                JobEntry::Operation(group) => {
+                    (operation_row(&operations.row_of(group), now))
+                    (jobs_beneath(&group.jobs, columns.len(), now))
+                },
+            }
+        }
+    };
+
     let list = html! {
         @if page.jobs.is_empty() && page.next.is_some() {
             p class="empty" { "No jobs found so far. Older jobs have not been searched yet." }
         } @else if page.jobs.is_empty() {
             p class="empty" { "No jobs found." }
         } @else {
-            (table("Jobs, newest first", &columns, html! {
-                @for job in &page.jobs { (job_row(job, now)) }
-            }))
+            (table("Jobs, newest first", &columns, rows))
         }
         @if let Some(older_jobs) = older_jobs {
             p { a rel="next" href=(older_jobs) { "Older jobs" } }
@@ -111,7 +134,7 @@ pub(super) fn list_body(
     }
 }
 
-/// Renders one job. On a narrow screen, the function's cell stands in for the hidden columns.
+/// Renders one job. On a narrow screen, the first cell stands in for the hidden columns.
 fn job_row(job: &JobSummary, now: LogicalTime) -> Markup {
     let line = command_line(job);
     let arguments = line.strip_prefix(job.function.as_str()).unwrap_or_default();
@@ -119,17 +142,18 @@ fn job_row(job: &JobSummary, now: LogicalTime) -> Markup {
 
     html! {
         tr {
-            th scope="row" class="wide" { (job_link(job.jid)) }
-            td { (job_badge(job)) }
-            td {
+            th scope="row" {
                 code {
-                    a class="nowrap" href=(job_path(job.jid)) { (job.function) }
+                    a class="nowrap" href=(job_path(job.jid)) title={ "Job " (job.jid) } {
+                        (job.function)
+                    }
                     (truncate(arguments, CELL_CHARS_MAX))
                 }
                 p class="job-origin hint" {
                     "on " code { (target) } ", " (human(now.since(job.opened))) " ago"
                 }
             }
+            td { (job_badge(job)) }
             td class="wide" { code { (target) } }
             td class="wide" {
                 (job.user)
@@ -142,7 +166,26 @@ fn job_row(job: &JobSummary, now: LogicalTime) -> Markup {
     }
 }
 
-/// Formats a job's function and arguments as an operator would type them.
+/// Renders an operation in the columns of [`job_row`]. Its name includes its target.
+fn operation_row(operation: &OperationRow, now: LogicalTime) -> Markup {
+    html! {
+        tr {
+            th scope="row" {
+                (operation.link())
+                @if let Some(subject) = &operation.subject { div class="soft" { (subject) } }
+                p class="job-origin hint" { (human(now.since(operation.started))) " ago" }
+            }
+            td { (operation.status) }
+            td class="wide" {}
+            td class="wide" { (operation.user) }
+            td class="wide" { (timestamp_with_age(operation.started, now)) }
+            td class="wide" { (operation.progress) }
+        }
+    }
+}
+
+/// Formats a job's function and arguments as an operator would type them. The keywords that the
+/// masters add begin with two underscores, and are left out.
 pub(super) fn command_line(job: &JobSummary) -> String {
     let mut line = job.function.clone();
 
@@ -154,29 +197,10 @@ pub(super) fn command_line(job: &JobSummary) -> String {
         }
     }
 
-    for (name, value) in &job.keywords {
+    for (name, value) in job.keywords.iter().filter(|(name, _)| !name.starts_with("__")) {
         line.push_str(&format!(" {name}={value}"));
     }
     line
-}
-
-/// Renders the state of a job as a whole, with the number of minions on which it failed.
-pub(super) fn job_badge(job: &JobSummary) -> Markup {
-    let is_paused = job.batch.is_some_and(|batch| batch.status.paused);
-    let progress = if is_paused { badge(Tone::Warn, "paused") } else { badge(Tone::Busy, "open") };
-
-    match job.outcome {
-        JobOutcome::Running => progress,
-        JobOutcome::Succeeded => badge(Tone::Good, "done"),
-        JobOutcome::Incomplete => badge(
-            Tone::Warn,
-            format!("{} missing or left out", job.targeted.saturating_sub(job.returned)),
-        ),
-        JobOutcome::Failed => html! {
-            @if job.state == JobState::Open { (progress) " " }
-            (badge(Tone::Bad, format!("{} failed", job.failed)))
-        },
-    }
 }
 
 /// Renders how far one minion has got with a job.
@@ -257,7 +281,7 @@ pub async fn show(
         @if has_live_output { (live_output(job.jid)) }
     };
 
-    let title = format!("Job {}", job.jid);
+    let title = job_title(job);
     let page = Page {
         title: &title,
         tab: Tab::Jobs,
@@ -281,7 +305,10 @@ pub(super) fn show_body(
 ) -> Markup {
     let job = &view.summary;
     let failed = view.returns.values().filter(|result| result.is_failure()).count();
-    let target = format!("{} ({})", job.target.expression, job.target.kind.as_str());
+    let target = html! {
+        (target_code(&job.target.expression)) " "
+        span class="soft" { "(" (job.target.kind.as_str()) ")" }
+    };
 
     let summary = html! {
         dl class="facts" {
@@ -290,21 +317,23 @@ pub(super) fn show_body(
             (fact("Failed", html! {
                 @if failed == 0 { "0" } @else { (badge(Tone::Bad, failed)) }
             }))
-            (fact("Target", code(target)))
+            (fact("Target", target))
             (fact("Submitted by", html! { (job.user) " on master " (view.master) }))
             (fact("Submitted", timestamp_with_age(job.opened, now)))
             @if let Some(cause) = &job.cause { (fact("Caused by", cause_links(cause))) }
             @if let Some(run) = &job.scheduled {
                 (fact("Schedule of the minion", &run.name))
-                (fact("Due", millis_text(run.due_ms)))
+                (fact("Due", timestamp_of_millis(run.due_ms)))
             }
             @if !job.returners.is_empty() { (fact("Returners", job.returners.join(", "))) }
             @if let Some(batch) = &job.batch {
                 (fact("Batch", html! {
                     (batch.slots) " at a time: " (batch.held) " queued, "
-                    (batch.running) " running, " (batch.cooling_down) " in the pause between minions"
+                    (batch.running) " running, "
+                    (batch.cooling_down) " in the pause between minions"
                 }))
             }
+            (fact("Job id", code(job.jid)))
         }
         @if job.state == JobState::Open && viewer.has_role(Role::Operator) {
             (action_links(job))
@@ -320,10 +349,11 @@ pub(super) fn show_body(
     html! {
         p class="call" { code { (command_line(job)) } }
         (live_section("job-now", summary))
-        (live_section("job-missing", missing_minions(viewer, view)))
         @if let Some(changes) = changes {
             (live_section("job-changes", states::distinct_changes(changes)))
-        } @else {
+        }
+        (live_section("job-missing", missing_minions(viewer, view)))
+        @if changes.is_none() {
             (live_section("job-returns", returns(view, &parameters.after)))
         }
     }
@@ -369,22 +399,33 @@ fn missing_minions(viewer: &Viewer, view: &JobView) -> Markup {
     }
 
     // An unmatched minion is not part of the job, so it has no result to link to.
-    let unmatched = view.unmatched.iter().map(|missing| {
-        let name = html! { span { (missing.minion) } };
-        missing_row(name, missing, None)
-    });
-    let targeted = view.missing.iter().map(|missing| {
-        let name = result_link(view.summary.jid, &missing.minion);
-        let is_awaited =
-            matches!(missing.state, Progress::Held | Progress::Waiting | Progress::Accepted);
-        let give_up = (is_awaited && viewer.has_role(Role::Operator)).then(|| {
-            job_path(view.summary.jid).segment("give-up").query("minion", &missing.minion)
-        });
-        missing_row(name, missing, give_up)
-    });
-    let rows = html! {
-        @for row in unmatched.chain(targeted).take(ROWS_MAX) { (row) }
+    let unmatched = view.unmatched.iter().map(|missing| (missing, false));
+    let targeted = view.missing.iter().map(|missing| (missing, true));
+    let mut entries: Vec<(&MissingMinion, bool)> = unmatched.chain(targeted).collect();
+
+    // The failures come first, and then the minions for which the job no longer waits.
+    entries.sort_by_key(|(missing, _)| (!has_failed(missing), is_awaited(missing)));
+    let failures = entries.iter().filter(|(missing, _)| has_failed(missing)).count();
+
+    // The counts show every state, also if all of its minions are folded away.
+    let mut counts: Vec<(Progress, usize)> = Vec::new();
+    for (missing, _) in &entries {
+        match counts.iter().position(|(state, _)| *state == missing.state) {
+            Some(index) => counts[index].1 += 1,
+            None => counts.push((missing.state, 1)),
+        }
+    }
+
+    let jid = view.summary.jid;
+    let row = |&(missing, is_targeted): &(&MissingMinion, bool)| {
+        if !is_targeted {
+            return missing_row(html! { span { (missing.minion) } }, missing, None);
+        }
+        let give_up = (is_awaited(missing) && viewer.has_role(Role::Operator))
+            .then(|| job_path(jid).segment("give-up").query("minion", &missing.minion));
+        missing_row(result_link(jid, &missing.minion), missing, give_up)
     };
+    let caption = plural(count, "minion");
 
     html! {
         h2 {
@@ -397,11 +438,23 @@ fn missing_minions(viewer: &Viewer, view: &JobView) -> Markup {
         @if let Some(warning) = coverage_warning(view.coverage) {
             p { (warning) }
         }
-        (table(&plural(count, "minion"), &["Minion", "State", "Reason"], rows))
-        @if count > ROWS_MAX {
-            p { "And " (plural(count - ROWS_MAX, "more minion")) "." }
+        @if counts.len() > 1 {
+            p class="counts" {
+                @for &(state, number) in &counts {
+                    span { (number) " " (progress_badge(state)) } " "
+                }
+            }
         }
+        (folded_table(&caption, &["Minion", "State", "Reason"], &entries, failures, row))
     }
+}
+
+fn has_failed(missing: &MissingMinion) -> bool {
+    matches!(missing.state, Progress::Failed | Progress::Interrupted | Progress::GivenUp)
+}
+
+fn is_awaited(missing: &MissingMinion) -> bool {
+    matches!(missing.state, Progress::Held | Progress::Waiting | Progress::Accepted)
 }
 
 /// Renders one minion that has not returned. `give_up` is the page that ends the wait for it.
@@ -411,7 +464,7 @@ fn missing_row(name: Markup, missing: &MissingMinion, give_up: Option<Path>) -> 
             th scope="row" { (name) }
             td { (progress_badge(missing.state)) }
             td {
-                (missing.reason)
+                (prose(&missing.reason))
                 @if let Some(path) = give_up {
                     " " a class="button quiet" href=(path) { "Give up…" }
                 }
@@ -467,7 +520,8 @@ fn return_row(jid: JobId, minion: &MinionId, result: &ReturnView) -> Markup {
             td {
                 (json::preview(&result.value))
                 @if json::is_truncated_in_preview(&result.value) {
-                    p { a href=(job_path(jid).segment(minion)) { (minion) ": show the full return" } }
+                    @let path = job_path(jid).segment(minion);
+                    p { a href=(path) { (minion) ": show the full return" } }
                 }
             }
             td class="wide" { (result.retcode) }
@@ -513,7 +567,7 @@ pub async fn show_result(
     .await?;
     let (_, history) = Freshness::split(response);
 
-    let title = format!("{minion} in job {jid}");
+    let title = format!("{} on {minion}", job_action(&view.summary));
     let is_pending = !view.returns.contains_key(&minion);
     let page = Page {
         title: &title,
@@ -541,8 +595,9 @@ pub(super) fn result_body(view: &JobView, minion: &MinionId, history: &JobHistor
                 (fact("Received by master", result.master.as_str()))
             } @else if let Some(missing) = missing {
                 (fact("State", progress_badge(missing.state)))
-                (fact("Reason", missing.reason.as_str()))
+                (fact("Reason", prose(&missing.reason)))
             }
+            (fact("Job id", code(job.jid)))
         }
         @if let Some(result) = result {
             h2 { "Return value" }
@@ -569,9 +624,13 @@ fn result_history(history: &JobHistory) -> Markup {
         @for step in history.steps.iter().filter(|step| step.step != HistoryStepKind::Reason) {
             tr {
                 th scope="row" {
-                    @if let Some(time) = step.at { (timestamp(time)) } @else { "now" }
+                    @if let Some(time) = step.at {
+                        (timestamp(time))
+                    } @else if step.step.is_current() {
+                        "now"
+                    }
                 }
-                td { (step.text) }
+                td { (prose(&step.text)) }
             }
         }
     };
@@ -580,40 +639,9 @@ fn result_history(history: &JobHistory) -> Markup {
         h2 { "History" }
         (table("Steps of the job on this minion", &["Time", "Step"], rows))
         @if let Some(remedy) = &history.remedy {
-            p class="alert warn" { (remedy) }
+            p class="alert warn" { (prose(remedy)) }
         }
     }
-}
-
-/// An action on an open job or orchestration.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Action {
-    /// Send the job to no more minions, and ask those that run it to stop.
-    Kill,
-    /// Start no more minions of the batch for now.
-    Pause,
-    /// Continue a paused batch.
-    Resume,
-}
-
-impl Action {
-    /// Returns the action's name in URLs and forms.
-    pub(super) fn as_str(self) -> &'static str {
-        match self {
-            Self::Kill => "kill",
-            Self::Pause => "pause",
-            Self::Resume => "resume",
-        }
-    }
-}
-
-/// The query parameters of the confirmation page.
-#[derive(Debug, Deserialize)]
-pub struct ConfirmParameters {
-    /// The action to confirm.
-    #[serde(rename = "operation")]
-    pub(super) action: Action,
 }
 
 /// Serves `GET /ui/jobs/{jid}/change`, which describes an action and asks for confirmation.
@@ -723,7 +751,7 @@ pub async fn change(
     };
 
     // With `revision`, the next page waits until its master has applied this change.
-    Ok(redirect(&job_path(jid).query("revision", freshness.revision)))
+    Ok(redirect(&job_path(jid).query("log_index", freshness.log_index)))
 }
 
 /// Serves `GET /ui/jobs/{jid}/give-up`, which warns before the wait for a minion is ended.
@@ -786,7 +814,7 @@ pub async fn give_up(
     let response =
         job_control::give_up(state, operator, PathPart(jid.clone()), request, body).await?;
     let (freshness, _) = Freshness::split(response);
-    Ok(redirect(&job_path(jid).query("revision", freshness.revision)))
+    Ok(redirect(&job_path(jid).query("log_index", freshness.log_index)))
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use crate::components::{
 };
 use crate::html::Path;
 use crate::layout::{Freshness, Page, Tab, all_events};
+use crate::notices::prose;
 use crate::session::{PostedForm, Viewer, redirect};
 use crate::text::NO_VALUE;
 use axum::Extension;
@@ -302,7 +303,7 @@ pub(super) fn confirm_body(
     let button_class = (decision != Decision::Accept).then_some("danger");
 
     html! {
-        p { (consequences(decision)) }
+        p { (prose(consequences(decision))) }
         (table("Selected keys", &["Minion", "Current state", "Fingerprint"], rows))
         // The "form key" is the session's CSRF token. The `key` fields are the minion keys.
         form method="post" action="/ui/keys/decide" {
@@ -371,7 +372,7 @@ pub async fn decide(
     }
 
     let mut changed_count = 0;
-    let mut revision = 0;
+    let mut log_index = 0;
 
     // Call the handler of the JSON API once for each key. Every log entry needs its own request id,
     // so each key gets a range of ids derived from the form's id.
@@ -392,14 +393,14 @@ pub async fn decide(
         };
         let (freshness, changes) = Freshness::split(response);
         changed_count += changes.changed.len();
-        revision = freshness.revision.max(revision);
+        log_index = freshness.log_index.max(log_index);
     }
 
-    // With `revision`, the list waits until its master has applied the last of these changes.
+    // With `log_index`, the list waits until its master has applied the last of these changes.
     let list_path = Path::new("/ui/keys")
         .query("done", decision_name(decision))
         .query("count", changed_count)
-        .query("revision", revision);
+        .query("log_index", log_index);
     Ok(redirect(&list_path))
 }
 

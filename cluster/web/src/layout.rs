@@ -9,6 +9,7 @@ use crate::asset;
 use crate::components::timestamp;
 use crate::html::{Document, Path};
 use crate::navigation::navigation_bar;
+use crate::notices::prose;
 use crate::session::Viewer;
 use axum::response::{IntoResponse, Response};
 use maud::{DOCTYPE, Markup, html};
@@ -30,7 +31,7 @@ pub struct Freshness {
     /// The cluster time of the data.
     pub as_of: LogicalTime,
     /// The last log index that the master had applied.
-    pub revision: u64,
+    pub log_index: u64,
     /// The time since the master last heard from a majority, in milliseconds. It is `None` if that
     /// was recent enough for its data to count as current.
     pub stale_ms: Option<u64>,
@@ -39,8 +40,8 @@ pub struct Freshness {
 impl Freshness {
     /// Splits the answer of an API handler into its freshness and its value.
     pub fn split<T>(Json(answer): Json<Answer<T>>) -> (Self, T) {
-        let Answer { revision, as_of, stale_ms, master, value } = answer;
-        (Self { master, as_of, revision: revision.0, stale_ms }, value)
+        let Answer { log_index, as_of, stale_ms, master, value } = answer;
+        (Self { master, as_of, log_index: log_index.0, stale_ms }, value)
     }
 
     /// Returns the time to measure ages against: the current cluster time, but never a time before
@@ -110,7 +111,8 @@ impl Page<'_> {
             return Err(error);
         }
 
-        self.body = html! { (self.body) p class="alert bad" role="alert" { (error.0.message) } };
+        let reason = prose(&error.0.message);
+        self.body = html! { (self.body) p class="alert bad" role="alert" { (reason) } };
         Ok((error.status(), self.respond(api, viewer)).into_response())
     }
 
@@ -158,8 +160,8 @@ impl Page<'_> {
             footer {
                 @if let Some(freshness) = &self.freshness {
                     p id="fresh" data-live="" {
-                        "Data from master " b { (freshness.master) } " at log index " (freshness.revision)
-                        ", " (timestamp(freshness.as_of))
+                        "Data from master " b { (freshness.master) }
+                        " at log index " (freshness.log_index) ", " (timestamp(freshness.as_of))
                     }
                 }
                 @if !others.is_empty() {
@@ -213,7 +215,7 @@ mod tests {
         let freshness = Freshness {
             master: "m-1".into(),
             as_of: LogicalTime::ZERO,
-            revision: 9,
+            log_index: 9,
             stale_ms: Some(65_000),
         };
 

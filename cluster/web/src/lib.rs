@@ -21,8 +21,6 @@ mod asset;
 mod audit;
 mod automations;
 mod chart;
-mod cluster;
-mod commands;
 mod components;
 mod conditions;
 mod cookie;
@@ -33,9 +31,9 @@ mod forms;
 mod freezes;
 mod function_help;
 mod home;
-mod host;
-mod hosts;
 mod html;
+mod job_action;
+mod job_badge;
 mod job_filter;
 mod job_form;
 mod jobs;
@@ -43,22 +41,33 @@ mod json;
 mod keys;
 mod layout;
 mod login;
+mod long_lists;
 mod machines;
+mod masters;
 mod mine;
+mod minion;
+mod minions;
 mod navigation;
+mod notices;
+mod operations;
 mod orchestrations;
 mod plans;
 mod rankings;
 mod reactor;
+mod revision;
 mod rollout_start;
 mod rollouts;
 mod run;
+mod saved_jobs;
 mod secrets;
 mod session;
+mod settings;
 mod sso;
 mod states;
 mod statistics;
 mod text;
+mod time_range;
+mod titles;
 mod tokens;
 mod work;
 
@@ -126,15 +135,15 @@ const ERROR_BYTES_MAX: usize = 64 * 1024;
 fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
     let viewer_pages = Router::new()
         .route("/ui/", get(home::show))
-        .route("/ui/minions", get(hosts::list))
-        .route("/ui/minions/{id}", get(host::graphs::show))
-        .route("/ui/minions/{id}/states", get(host::state_runs::show))
-        .route("/ui/minions/{id}/jobs", get(host::history::show))
-        .route("/ui/minions/{id}/grains", get(host::data::grains))
-        .route("/ui/minions/{id}/mine", get(host::data::mine))
-        .route("/ui/minions/{id}/schedules", get(host::schedules::show))
-        .route("/ui/minions/{id}/connection", get(host::connection::show))
-        .route("/ui/inventory", get(hosts::export))
+        .route("/ui/minions", get(minions::list))
+        .route("/ui/minions/{id}", get(minion::graphs::show))
+        .route("/ui/minions/{id}/states", get(minion::state_runs::show))
+        .route("/ui/minions/{id}/jobs", get(minion::history::show))
+        .route("/ui/minions/{id}/grains", get(minion::data::grains))
+        .route("/ui/minions/{id}/mine", get(minion::data::mine))
+        .route("/ui/minions/{id}/schedules", get(minion::schedules::show))
+        .route("/ui/minions/{id}/connection", get(minion::connection::show))
+        .route("/ui/inventory", get(minions::export))
         .route("/ui/statistics", get(statistics::show))
         .route("/ui/freezes", get(freezes::show))
         .route("/ui/keys", get(keys::list))
@@ -149,6 +158,7 @@ fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
         .route("/ui/rollouts", get(rollouts::list))
         .route("/ui/rollouts/{jid}", get(rollouts::show))
         .route("/ui/files", get(files::show))
+        .route("/ui/files/revision", get(revision::show))
         .route("/ui/mine", get(mine::show))
         .route("/ui/events", get(events::show))
         .route("/ui/events/{id}", get(reactor::show_event))
@@ -159,6 +169,8 @@ fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
         .route("/ui/peers", get(automations::peers))
         .route("/ui/automations/{id}", get(reactor::show))
         .route("/ui/audit", get(audit::list))
+        .route("/ui/masters", get(masters::show))
+        .route("/ui/settings", get(settings::show))
         .route("/ui/drills", get(drills::list))
         .route("/ui/drills/{name}", get(drills::show));
 
@@ -188,11 +200,11 @@ fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
         .route("/ui/jobs/{jid}/give-up", get(jobs::confirm_give_up).merge(post(jobs::give_up)))
         .route("/ui/jobs/{jid}/change", get(jobs::confirm).merge(post(jobs::change)));
     let admin_pages = Router::new()
-        .route("/ui/minions/{id}/pillar", get(host::data::pillar))
-        .route("/ui/commands", post(commands::save))
+        .route("/ui/minions/{id}/pillar", get(minion::data::pillar))
+        .route("/ui/saved-jobs", post(saved_jobs::save))
         .route(
-            "/ui/commands/{name}/delete",
-            get(commands::confirm_deletion).merge(post(commands::delete)),
+            "/ui/saved-jobs/{name}/delete",
+            get(saved_jobs::confirm_deletion).merge(post(saved_jobs::delete)),
         )
         .route("/ui/tokens", get(tokens::list).merge(post(tokens::create)))
         .route(
@@ -378,7 +390,7 @@ fn error_body(error: &ApiError) -> Markup {
     };
 
     html! {
-        p class="alert bad" role="alert" { (error.message) }
+        p class="alert bad" role="alert" { (notices::prose(&error.message)) }
         @if let Some(retry_hint) = retry_hint {
             p { (retry_hint) }
         }
@@ -389,6 +401,6 @@ fn error_body(error: &ApiError) -> Markup {
 #[cfg(test)]
 mod action_tests;
 #[cfg(test)]
-mod host_tests;
+mod minion_tests;
 #[cfg(test)]
 mod tests;

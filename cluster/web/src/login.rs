@@ -6,6 +6,7 @@ use crate::components::{hidden_field, labelled, select_field};
 use crate::forms::invalid;
 use crate::html::{Document, Path};
 use crate::layout::{Page, Tab};
+use crate::notices::prose;
 use crate::session::{
     PostedForm, SESSION_COOKIE, Session, bearer_header, read_sign_in_form, redirect,
 };
@@ -117,7 +118,7 @@ pub(super) fn body(
             p class="actions" { button { "Sign in" } }
         }
         p class="hint" {
-            "Enter an API token from `saltern token create`, "
+            "Enter an API token from " code { "saltern token create" } ", "
             "or the token in this master's api_token_file."
         }
     };
@@ -125,7 +126,7 @@ pub(super) fn body(
     html! {
         p { "You are signing in to master " b { (master) } "." }
         @if let Some(failure) = failure {
-            p class="alert bad" role="alert" id="wrong" { (failure.message) }
+            p class="alert bad" role="alert" id="wrong" { (prose(failure.message)) }
         }
         @if methods.oidc {
             @let path = Path::new("/ui/login/oidc").query("to", destination);

@@ -18,7 +18,7 @@ use saltern_wire::text::plural;
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// The most values on the page. To see others, narrow the target or use `saltern mine get`.
+/// The most values on the page. To see others, narrow the target or use `saltern minion mine`.
 const ROWS_MAX: usize = 200;
 
 /// The query parameters of the page.

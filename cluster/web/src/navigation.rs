@@ -1,10 +1,10 @@
 //! The navigation at the top of every page.
 //!
-//! It has two rows. The first lists the sections, such as Hosts and Jobs. The second lists the
+//! It has two rows. The first lists the sections, such as Minions and Jobs. The second lists the
 //! pages of the current section, and is left out if that section has only one page. A user sees
-//! only the pages that their role may open.
+//! only the pages that their role may open. On a narrow screen, both rows are folded into a menu.
 
-use crate::components::form_key_field;
+use crate::components::{form_key_field, narrow_switch};
 use crate::session::Viewer;
 use maud::{Markup, html};
 use saltern_model::access::Role::{self, Admin, Operator};
@@ -14,9 +14,9 @@ use saltern_model::access::Role::{self, Admin, Operator};
 const SECTIONS: &[(&str, &[Entry])] = &[
     ("Home", &[Entry::new(Tab::Home, "/ui/", "Home")]),
     (
-        "Hosts",
+        "Minions",
         &[
-            Entry::new(Tab::Hosts, "/ui/minions", "Hosts"),
+            Entry::new(Tab::Minions, "/ui/minions", "Minions"),
             Entry::new(Tab::Statistics, "/ui/statistics", "Statistics"),
             Entry::new(Tab::Drift, "/ui/drift", "Drift"),
             Entry::new(Tab::Freezes, "/ui/freezes", "Freezes"),
@@ -47,7 +47,14 @@ const SECTIONS: &[(&str, &[Entry])] = &[
             Entry::new(Tab::Peers, "/ui/peers", "Peers"),
         ],
     ),
-    ("Drills", &[Entry::new(Tab::Drills, "/ui/drills", "Drills")]),
+    (
+        "Masters",
+        &[
+            Entry::new(Tab::Masters, "/ui/masters", "Masters"),
+            Entry::new(Tab::Settings, "/ui/settings", "Settings"),
+            Entry::new(Tab::Drills, "/ui/drills", "Drills"),
+        ],
+    ),
     (
         "Access",
         &[
@@ -61,15 +68,15 @@ const SECTIONS: &[(&str, &[Entry])] = &[
 /// The entry of the navigation that a page belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tab {
-    /// The health of the hosts and of the masters.
+    /// The health of the minions, the problems, and the current work.
     Home,
-    /// The list of hosts, and single hosts.
-    Hosts,
-    /// Graphs of groups of hosts.
+    /// The list of minions, and single minions.
+    Minions,
+    /// Graphs of groups of minions.
     Statistics,
     /// Changes on hosts since their states were applied.
     Drift,
-    /// Hosts on which state runs are stopped.
+    /// Minions on which state runs are stopped.
     Freezes,
     /// Minion keys.
     Keys,
@@ -101,6 +108,10 @@ pub enum Tab {
     Returners,
     /// The permissions of peers.
     Peers,
+    /// The masters, their regions and their gateway.
+    Masters,
+    /// The cluster's settings.
+    Settings,
     /// Reports of fault-injection drills.
     Drills,
     /// The audit log.
@@ -141,7 +152,8 @@ pub(super) fn navigation_bar(viewer: &Viewer, current: Tab) -> Markup {
     html! {
         div class="bar" {
             p class="brand" { a href="/ui/" { "Saltern" } }
-            nav aria-label="Sections" {
+            (narrow_switch("Menu", "sections"))
+            nav id="sections" aria-label="Sections" {
                 ul {
                     @for (label, entries) in SECTIONS {
                         @let aria_current = is_current(entries).then_some("true");
@@ -190,9 +202,18 @@ mod tests {
     fn the_second_row_lists_the_pages_of_the_current_section() {
         let html = bar(Role::Viewer, Tab::Drift);
 
-        assert!(html.contains("<a href=\"/ui/minions\" aria-current=\"true\">Hosts<"), "{html}");
+        assert!(html.contains("<a href=\"/ui/minions\" aria-current=\"true\">Minions<"), "{html}");
         assert!(html.contains("<a href=\"/ui/drift\" aria-current=\"page\">Drift<"), "{html}");
         assert!(html.contains("/ui/keys") && !html.contains("/ui/rollouts"), "{html}");
+    }
+
+    #[test]
+    fn drills_and_settings_are_pages_of_the_masters() {
+        let html = bar(Role::Viewer, Tab::Drills);
+
+        assert!(html.contains("<a href=\"/ui/masters\" aria-current=\"true\">Masters<"), "{html}");
+        assert!(html.contains("/ui/settings"), "{html}");
+        assert!(!bar(Role::Viewer, Tab::Home).contains("/ui/drills"));
     }
 
     #[test]

@@ -6,8 +6,9 @@ use crate::components::{
     step_anchor, subject_link, table, timestamp, timestamp_with_age, workflow_path,
 };
 use crate::html::Path;
-use crate::jobs::{Action, ConfirmParameters};
+use crate::job_action::{Action, ConfirmParameters};
 use crate::layout::{Freshness, Page, Tab, all_events};
+use crate::notices::prose;
 use crate::session::{PostedForm, Viewer, redirect};
 use axum::Extension;
 use axum::extract::State;
@@ -25,7 +26,7 @@ use saltern_model::automation::orchestration::{
 };
 use saltern_model::automation::workflow::WorkflowKind;
 use saltern_wire::io::draw;
-use saltern_wire::text::plural;
+use saltern_wire::text::{plural, truncate};
 use saltern_wire::time::human;
 use saltern_wire::{JobId, LogicalTime, RequestId};
 use std::collections::BTreeSet;
@@ -33,6 +34,9 @@ use std::sync::Arc;
 
 /// The states whose ids belong to runner calls or to child orchestrations, and not to jobs.
 const RUNNER_STATES: [&str; 3] = ["salt.runner", "salt.wheel", "salt.parallel_runners"];
+
+/// The most characters of an orchestration's name in its title.
+const NAME_CHARS_MAX: usize = 100;
 
 /// Serves `GET /ui/orchestrations`. Fails if the API cannot list the orchestrations.
 pub async fn list(
@@ -63,10 +67,7 @@ pub(super) fn list_body(page: &OrchestrationPage, only_open: bool, now: LogicalT
     let rows = html! {
         @for summary in &page.orchestrations {
             tr {
-                th scope="row" {
-                    a class="nowrap" href=(path(summary.jid)) { (summary.jid) }
-                    div { (code(summary.name_text())) }
-                }
+                th scope="row" { a href=(path(summary.jid)) { (summary.name_text()) } }
                 td class="wide" {
                     @if let Some(cause) = &summary.cause {
                         (subject_link(cause))
@@ -128,7 +129,7 @@ pub async fn show(
         }
     }
 
-    let title = format!("Orchestration {}", view.summary.jid);
+    let title = title(&view.summary);
     let body = show_body(&viewer, &view, &children, freshness.now(&api));
     let page = Page {
         title: &title,
@@ -138,6 +139,11 @@ pub async fn show(
         body,
     };
     Ok(page.respond(&api, &viewer))
+}
+
+/// Returns the title of an orchestration, which names its SLS.
+pub(super) fn title(summary: &OrchestrationSummary) -> String {
+    format!("Orchestration {}", truncate(&summary.name_text(), NAME_CHARS_MAX))
 }
 
 /// Renders one orchestration with its steps. `children` are the orchestrations that they started.
@@ -152,9 +158,11 @@ pub(super) fn show_body(
     let overview = html! {
         // If the files have errors, the reason only repeats the first one.
         @if let Some(reason) = summary.reason.as_ref().filter(|_| view.errors.is_empty()) {
-            p class="alert bad" { (reason) }
+            p class="alert bad" { (prose(reason)) }
         }
-        @if let Some(blocked) = &summary.blocked { p class="alert warn" { "Blocked: " (blocked) } }
+        @if let Some(blocked) = &summary.blocked {
+            p class="alert warn" { "Blocked: " (prose(blocked)) }
+        }
         dl class="facts" {
             (fact("State", status_badges(summary)))
             (fact("Steps", progress_bar(summary)))
@@ -164,6 +172,7 @@ pub(super) fn show_body(
             @if let Some(user) = &summary.paused_by { (fact("Paused by", user.as_str())) }
             @if let Some(ended) = summary.ended { (fact("Ended", timestamp(ended))) }
             (fact("Duration", human(summary.elapsed(now))))
+            (fact("Orchestration id", code(summary.jid)))
         }
         // The current steps may be far down in the table.
         @for (step, label) in view.steps.iter().zip(&labels) {
@@ -171,7 +180,7 @@ pub(super) fn show_body(
             @if let Some(waits_for) = step.waits_for.as_ref().filter(|_| is_current) {
                 @let row = path(summary.jid).fragment(step_anchor(&step.id));
                 p class="names" {
-                    "Step " a href=(row) { (label) } " waits for " (waits_for.to_string()) "."
+                    "Step " a href=(row) { (label) } " waits for " (prose(waits_for)) "."
                 }
             }
         }
@@ -196,7 +205,6 @@ pub(super) fn show_body(
     };
 
     html! {
-        p class="call" { code { (summary.name_text()) } }
         (live_section("orchestration-now", overview))
         (live_section("orchestration-steps", steps))
     }
@@ -222,7 +230,7 @@ fn step_row(
             th scope="row" { (label) " " span class="ago" { (step.source) } }
             td class="wide nowrap" { (code(&step.function)) }
             td { (badge(tone, step.status.as_str())) }
-            td { (step.detail_text()) }
+            td class="sentence" { (prose(step.detail_text())) }
             td class="wide nowrap" {
                 @if let Some(elapsed) = step.elapsed(now) { (human(elapsed)) }
             }
@@ -369,7 +377,7 @@ pub async fn change(
 
     // With `revision`, the next page waits until its master has applied this change.
     let (freshness, summary) = Freshness::split(answer);
-    Ok(redirect(&path(summary.jid).query("revision", freshness.revision)))
+    Ok(redirect(&path(summary.jid).query("log_index", freshness.log_index)))
 }
 
 /// Gets an orchestration from the handler of the JSON API.

@@ -4,6 +4,8 @@
 // replaces each element marked `data-live` with its new version, so all HTML is rendered on the
 // master. Events can be missed, so it also refreshes at a fixed interval.
 //
+// It also lets the user read and zoom graphs, and keeps the check boxes of a list consistent.
+//
 // The events page and a job's live output are exceptions, which the script fills itself. It only
 // ever inserts text. The pages' policy (`require-trusted-types-for`) forbids inserting markup.
 "use strict";
@@ -15,6 +17,8 @@
   const REFRESH_GAP_MIN_MS = 1000;
   // A master that takes longer than this to answer counts as unreachable.
   const REQUEST_TIMEOUT_MS = 8000;
+  // A shorter drag over a graph is a click, and does not zoom.
+  const DRAG_PIXELS_MIN = 8;
   // The most events that the events page keeps.
   const ROWS_MAX = 200;
   // The most characters that are shown of an event's data.
@@ -68,9 +72,14 @@
       if (plot) handle(plot.closest("figure"), plot, event);
     });
 
-  const followPointer = (figure, plot, event) => {
+  // Returns how far across `plot` the position `x` of the window is, from 0 to 1.
+  const shareAt = (plot, x) => {
     const box = plot.getBoundingClientRect();
-    const share = Math.min(1, Math.max(0, (event.clientX - box.left) / box.width));
+    return Math.min(1, Math.max(0, (x - box.left) / box.width));
+  };
+
+  const followPointer = (figure, plot, event) => {
+    const share = shareAt(plot, event.clientX);
     showValues(figure, Math.round(share * (Number(figure.dataset.count) - 1)));
   };
   onPlot("pointerdown", followPointer);
@@ -94,6 +103,95 @@
     const last = Number(figure.dataset.count) - 1;
     const index = figure.dataset.index ? Number(figure.dataset.index) + step : last;
     showValues(figure, Math.min(last, Math.max(0, index)));
+  });
+
+  // ---- Zooming into a graph ----
+
+  // The graph over which the pointer is being dragged and where that began, or null.
+  let drag = null;
+
+  // Returns the shares of the graph between which the drag runs, in ascending order.
+  const draggedShares = (event) =>
+    [drag.startX, event.clientX].map((x) => shareAt(drag.plot, x)).sort((a, b) => a - b);
+
+  const endDrag = () => {
+    if (!drag) return;
+    drag.figure.classList.remove("zooming");
+    drag.plot.querySelector(".zoom").setAttribute("width", "0");
+    drag = null;
+  };
+
+  // A finger reads the values instead. On a touch screen, the form chooses the period.
+  onPlot("pointerdown", (figure, plot, event) => {
+    if (event.pointerType === "touch" || event.button !== 0) return;
+    drag = { figure, plot, startX: event.clientX };
+    figure.classList.add("zooming");
+  });
+
+  document.addEventListener("pointermove", (event) => {
+    if (!drag) return;
+    const [first, last] = draggedShares(event);
+    const area = drag.plot.querySelector(".zoom");
+    area.setAttribute("x", 100 * first + "%");
+    area.setAttribute("width", 100 * (last - first) + "%");
+  });
+
+  // The master draws the new period. It is in the address, so the browser's Back undoes the zoom.
+  document.addEventListener("pointerup", (event) => {
+    if (!drag) return;
+    const [first, last] = draggedShares(event);
+    const pixels = (last - first) * drag.plot.getBoundingClientRect().width;
+    const { start, step, count } = drag.figure.dataset;
+    endDrag();
+    if (pixels < DRAG_PIXELS_MIN) return;
+
+    const timeAt = (share) => {
+      const time = new Date(Number(start) + share * (Number(count) - 1) * Number(step));
+      return time.toISOString().slice(0, 19) + "Z";
+    };
+    const url = new URL(window.location.href);
+    url.searchParams.delete("last");
+    url.searchParams.set("from", timeAt(first));
+    url.searchParams.set("until", timeAt(last));
+    window.location.assign(url);
+  });
+
+  document.addEventListener("pointercancel", endDrag);
+  document.addEventListener("keydown", (event) => {
+    if (event.key === "Escape") endDrag();
+  });
+
+  // ---- Selecting minions ----
+
+  // Makes the check boxes of `form` agree after a change of the box `changed`, and counts the
+  // selected minions. Without the script, a box for many minions simply adds them to the selection.
+  const updateSelection = (form, changed) => {
+    const rows = Array.from(form.querySelectorAll("tbody input[name=minion]"));
+    const wholePage = form.querySelector("#whole-page");
+    const wholeList = form.querySelector("#whole-list");
+
+    if (changed === wholePage || (wholeList && changed === wholeList && changed.checked)) {
+      for (const row of rows) row.checked = changed.checked;
+    }
+
+    const ticked = rows.filter((row) => row.checked).length;
+    wholePage.checked = ticked === rows.length;
+    wholePage.indeterminate = ticked > 0 && !wholePage.checked;
+    if (wholeList && !wholePage.checked) wholeList.checked = false;
+
+    const count = wholeList?.checked ? wholeList.dataset.count : ticked;
+    form.querySelector(".selected").textContent = count + " selected:";
+  };
+
+  document.addEventListener("change", (event) => {
+    const form = event.target.closest(".selection");
+    if (form) updateSelection(form, event.target);
+  });
+
+  // The browser's Back restores the ticks without an event for each.
+  window.addEventListener("pageshow", () => {
+    const form = document.querySelector(".selection");
+    if (form?.querySelector(":checked")) updateSelection(form, null);
   });
 
   if (!streamUrl) return;
@@ -149,7 +247,21 @@
       focused &&
       section.contains(focused) &&
       focused.matches("input:not([type=checkbox]), select, textarea");
-    return isTyping || section.querySelector("input[type=checkbox]:checked, .reading") !== null;
+    const inUse = "input[type=checkbox]:checked, .reading, .zooming";
+    return isTyping || section.querySelector(inUse) !== null;
+  };
+
+  // Opens the folds of `replacement` that the user has opened in `section`. A fold is recognised by
+  // its key, or else by its position.
+  const keepFoldsOpen = (section, replacement) => {
+    const keyOf = (fold, index) => fold.dataset.key || index;
+    const openKeys = new Set();
+    section.querySelectorAll("details").forEach((fold, index) => {
+      if (fold.open) openKeys.add(keyOf(fold, index));
+    });
+    replacement.querySelectorAll("details").forEach((fold, index) => {
+      if (openKeys.has(keyOf(fold, index))) fold.open = true;
+    });
   };
 
   // Replaces `section` with `replacement`, and keeps the scroll positions and the keyboard focus.
@@ -173,7 +285,7 @@
       previous.id
         ? element.id === previous.id
         : element.getAttribute("href") === previous.href && element.textContent === previous.text;
-    const focusable = replacement.querySelectorAll("a, button, input, [tabindex]");
+    const focusable = replacement.querySelectorAll("a, button, input, summary, [tabindex]");
     const target = Array.from(focusable).find(hadFocus);
     if (target) target.focus({ preventScroll: true });
   };
@@ -182,7 +294,10 @@
   const updateSections = (newPage) => {
     for (const section of document.querySelectorAll("[data-live]")) {
       const replacement = section.id && newPage.getElementById(section.id);
-      if (!replacement || section.isEqualNode(replacement) || isBeingEdited(section)) continue;
+      if (!replacement || isBeingEdited(section)) continue;
+
+      keepFoldsOpen(section, replacement);
+      if (section.isEqualNode(replacement)) continue;
       replaceSection(section, document.adoptNode(replacement));
     }
   };
@@ -259,9 +374,9 @@
     data.append(textElement("code", JSON.stringify(event.data).slice(0, DATA_CHARS_MAX)));
 
     // An event from the log has a page that shows how the reactor handled it.
-    if (event.revision > 0 && event.tag !== "salt/gap") {
+    if (event.log_index > 0 && event.tag !== "salt/gap") {
       const link = document.createElement("a");
-      link.href = "/ui/events/" + Number(event.revision) + "." + Number(event.position);
+      link.href = "/ui/events/" + Number(event.log_index) + "." + Number(event.position);
       link.append(...Array.from(tag.childNodes));
       tag.append(link);
     }

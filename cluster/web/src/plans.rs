@@ -10,7 +10,8 @@ use crate::forms::{
 };
 use crate::html::Path;
 use crate::layout::{Freshness, Page, Tab};
-use crate::run::{minion_names, start_job};
+use crate::long_lists::minion_list;
+use crate::run::start_job;
 use crate::session::{PostedForm, Viewer};
 use crate::states;
 use axum::Extension;
@@ -218,9 +219,9 @@ pub(super) fn confirm_body(
             p class="alert bad" { "The plan has failures. Read them below before you apply it." }
         }
         @if !missing.is_empty() {
-            p class="alert warn" {
+            div class="alert warn" {
                 "These minions have not returned for the plan, and will not be changed: "
-                (minion_names(&missing))
+                (minion_list(&missing))
             }
         }
         p { "A minion refuses to apply a state that has changed since the plan was made." }

@@ -1,4 +1,5 @@
-//! The tables of the hosts with the worst figures, and of the hosts that are running out of disk.
+//! The tables of the minions with the worst figures, and of the minions that are running out of
+//! disk.
 
 use crate::components::{Tone, badge, code, minion_link, table};
 use crate::conditions::{gauge, percent_gauge};
@@ -8,10 +9,10 @@ use saltern_api_types::statistics::{FilesystemUsage, HostSummary, RankBy, Rankin
 use saltern_charts::format_value;
 use saltern_wire::text::plural;
 
-/// The number of hosts in each ranking.
-pub(super) const RANKED_HOSTS: usize = 10;
+/// The number of minions in each ranking.
+pub(super) const RANKED_MINIONS: usize = 10;
 
-/// Renders the hosts that are running out of disk. Renders nothing if there are none, or if
+/// Renders the minions that are running out of disk. Renders nothing if there are none, or if
 /// `rankings` has no ranking by forecast.
 pub(super) fn running_out_of_disk(rankings: &[Ranking]) -> Markup {
     let ranking = rankings.iter().find(|ranking| ranking.by == RankBy::Forecast);
@@ -33,11 +34,11 @@ pub(super) fn running_out_of_disk(rankings: &[Ranking]) -> Markup {
         }
     };
 
-    let hosts = plural(ranking.ranked, "host");
-    let caption = format!("{} of {hosts}, most urgent first", ranking.hosts.len());
+    let minions = plural(ranking.ranked, "minion");
+    let caption = format!("{} of {minions}, most urgent first", ranking.hosts.len());
     html! {
         h2 { "Running out of disk" }
-        (table(&caption, &["Host", "File system", "Used", "~Available", "Forecast"], rows))
+        (table(&caption, &["Minion", "File system", "Used", "~Available", "Forecast"], rows))
     }
 }
 
@@ -52,10 +53,10 @@ pub(super) fn forecast(usage: &FilesystemUsage) -> Markup {
 }
 
 /// Renders the rankings by current usage side by side.
-pub(super) fn busiest_hosts(rankings: &[Ranking]) -> Markup {
+pub(super) fn busiest_minions(rankings: &[Ranking]) -> Markup {
     let Some(first) = rankings.first().filter(|ranking| ranking.reporting > 0) else {
         return html! {
-            p class="empty" { "No host has reported statistics in the last few minutes." }
+            p class="empty" { "No minion has reported statistics in the last few minutes." }
         };
     };
 
@@ -67,7 +68,7 @@ pub(super) fn busiest_hosts(rankings: &[Ranking]) -> Markup {
         }
         @if first.reporting < first.matched {
             p class="hint" {
-                "Not ranked: " (plural(first.matched - first.reporting, "host"))
+                "Not ranked: " (plural(first.matched - first.reporting, "minion"))
                 " without a recent sample."
             }
         }
@@ -104,7 +105,7 @@ fn ranking_table(ranking: &Ranking, caption: &str) -> Markup {
     }
 }
 
-/// Renders the figure by which a host is ranked, or returns `None` if the host lacks it.
+/// Renders the figure by which a minion is ranked, or returns `None` if the minion lacks it.
 fn figure(by: RankBy, summary: &HostSummary) -> Option<Markup> {
     Some(match by {
         RankBy::Cpu => percent_gauge(summary.cpu_percent?),

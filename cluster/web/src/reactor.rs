@@ -8,6 +8,7 @@ use crate::components::{
 };
 use crate::json;
 use crate::layout::{Freshness, Page, Tab, all_events};
+use crate::notices::prose;
 use crate::session::{PostedForm, Viewer, redirect};
 use axum::Extension;
 use axum::extract::State;
@@ -144,16 +145,18 @@ pub(super) fn show_body(
             @if let Some(pause) = &automation.paused {
                 (fact("Paused", timestamp_with_age(pause.since, now)))
             }
-            @for (name, value) in view.facts() { (fact(name, value)) }
+            @for (name, value) in view.facts() { (fact(name, prose(value))) }
         }
-        @if let Some(waiting_for) = &view.status.waiting_for { p { "Reason: " (waiting_for) } }
+        @if let Some(waiting_for) = &view.status.waiting_for {
+            p { "Reason: " (prose(waiting_for)) }
+        }
         @if let Some(error) = &automation.last_error {
             p {
                 "Last failure, " (timestamp_with_age(error.time, now))
                 @if error.event != Cursor::default() && view.schedule().is_none() {
                     ", for event " (event_link(error.event))
                 }
-                ": " (code(error.message.to_string()))
+                ": " (prose(&error.message))
             }
         }
         @if let Some(phase) = &view.status.phase { (current_phase(phase, now)) }
@@ -209,7 +212,7 @@ pub async fn change(
     };
 
     // With `revision`, the next page waits until its master has applied this change.
-    Ok(redirect(&path.query("revision", freshness.revision)))
+    Ok(redirect(&path.query("log_index", freshness.log_index)))
 }
 
 /// Serves `GET /ui/events/{id}`. Fails if there is no such event, or if the user may not read it.
@@ -225,7 +228,7 @@ pub async fn show_event(
     let request_id = || RequestId::from_bytes(draw(&*api.io.entropy));
     let body = event_body(&viewer, &report, &request_id, freshness.now(&api));
 
-    let title = format!("Event {}", report.event.cursor());
+    let title = format!("Event {}", report.event.tag);
     let page = Page {
         title: &title,
         tab: Tab::Events,
@@ -249,11 +252,11 @@ pub(super) fn event_body(
     let failed: Vec<&ReactionRecord> = records.filter(|record| has_failure(record)).collect();
 
     html! {
-        p class="call" { (code(&event.tag)) }
         dl class="facts" {
             (fact("Time", timestamp_with_age(event.time, now)))
             (fact("Sent by", event.sender()))
             @if let Some(cause) = &event.cause { (fact("Caused by", cause_links(cause))) }
+            (fact("Event id", code(event.cursor())))
         }
         h2 { "Rules" }
         @if let Some(rules) = &report.rules {
@@ -328,7 +331,7 @@ fn explanations(rules: &[Explanation]) -> Markup {
         @for rule in rules {
             tr {
                 th scope="row" { (automation_link(&rule.rule)) }
-                td { (rule.reason) }
+                td { (prose(&rule.reason)) }
                 td {
                     @if let Some(record) = &rule.record {
                         (outcomes(record))
@@ -379,7 +382,9 @@ fn outcome(outcome: &ActionOutcome) -> Markup {
         ActionOutcome::Returned { .. } | ActionOutcome::Sent => {
             badge(Tone::Good, outcome_text(outcome))
         }
-        ActionOutcome::Failed(message) => html! { (badge(Tone::Bad, "failed")) " " (message) },
+        ActionOutcome::Failed(message) => {
+            html! { (badge(Tone::Bad, "failed")) " " (prose(message)) }
+        }
     }
 }
 
@@ -432,7 +437,7 @@ fn pause_form(viewer: &Viewer, view: &AutomationView, request_id: RequestId) -> 
 }
 
 /// Renders the form that runs a schedule now. The button is folded away, because it may change
-/// every host.
+/// every minion.
 fn run_form(viewer: &Viewer, view: &AutomationView, request_id: RequestId) -> Markup {
     html! {
         details {

@@ -9,8 +9,9 @@ use crate::forms::{
     parse_checkbox, parse_millis, problem_alert, text_field, with_problem_status,
 };
 use crate::layout::{Freshness, Page, Tab};
+use crate::long_lists::minion_list;
+use crate::notices::prose;
 use crate::plans::plan_path;
-use crate::run::minion_names;
 use crate::session::{PostedForm, Viewer, redirect};
 use axum::Extension;
 use axum::extract::State;
@@ -34,17 +35,17 @@ use saltern_wire::{RequestId, cast};
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// The fields of the form. They have the names of the options of `saltern rollout start`, and an
+/// The fields of the form. They have the names of the options of `saltern apply --waves`, and an
 /// empty one keeps the API's default.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct RolloutForm {
     waves: String,
     budget: String,
-    concurrency: String,
+    batch: String,
     healthy_for: String,
     soak: String,
-    timeout: String,
+    offline_limit: String,
     time_limit: String,
     check: String,
     approve: String,
@@ -65,10 +66,10 @@ impl RolloutForm {
             plan,
             waves: if waves.is_empty() { default.waves } else { waves },
             budget: non_empty(&self.budget).map(size).transpose()?.unwrap_or(default.budget),
-            concurrency: non_empty(&self.concurrency).map(size).transpose()?,
+            concurrency: non_empty(&self.batch).map(size).transpose()?,
             healthy_for_ms: parse_millis(&self.healthy_for)?.unwrap_or(default.healthy_for_ms),
             soak_ms: parse_millis(&self.soak)?.unwrap_or(default.soak_ms),
-            timeout_ms: parse_millis(&self.timeout)?.unwrap_or(default.timeout_ms),
+            timeout_ms: parse_millis(&self.offline_limit)?.unwrap_or(default.timeout_ms),
             time_limit_ms: time_limit.map_err(invalid)?.map_or(default.time_limit_ms, cast::millis),
             check_url: non_empty(&self.check).map(str::to_owned),
             approve: parse_checkbox("approve", &self.approve)?,
@@ -84,10 +85,10 @@ impl RolloutForm {
         [
             ("waves", &self.waves),
             ("budget", &self.budget),
-            ("concurrency", &self.concurrency),
+            ("batch", &self.batch),
             ("healthy_for", &self.healthy_for),
             ("soak", &self.soak),
-            ("timeout", &self.timeout),
+            ("offline_limit", &self.offline_limit),
             ("time_limit", &self.time_limit),
             ("check", &self.check),
             ("approve", &self.approve),
@@ -138,7 +139,7 @@ pub async fn advance(
 
             // With `revision`, the next page waits until its master knows the rollout.
             let path = workflow_path(WorkflowKind::Rollout, view.summary.id);
-            Ok(redirect(&path.query("revision", freshness.revision)))
+            Ok(redirect(&path.query("log_index", freshness.log_index)))
         }
     }
 }
@@ -215,7 +216,7 @@ pub(super) fn form_body(viewer: &Viewer, plan: PlanId, form: &RolloutForm) -> Ma
     let default = RolloutRequest::new(plan);
     let waves: Vec<String> = default.waves.iter().map(ToString::to_string).collect();
     let budget = default.budget.to_string();
-    let timeout = write_millis(default.timeout_ms);
+    let offline = write_millis(default.timeout_ms);
     let time_limit = write_millis(default.time_limit_ms);
 
     html! {
@@ -224,10 +225,10 @@ pub(super) fn form_body(viewer: &Viewer, plan: PlanId, form: &RolloutForm) -> Ma
             (text_field("waves", "Minions changed after each wave", &form.waves, &waves.join(",")))
             (text_field("budget", "Stop at this many failed minions", &form.budget, &budget))
             p class="hint" { "A wave with no healthy minion always stops the rollout." }
-            (text_field("concurrency", "Minions changed at once", &form.concurrency, "the budget"))
+            (text_field("batch", "Minions changed at once", &form.batch, "the budget"))
             (text_field("healthy_for", "Health checks must pass for", &form.healthy_for, "0s"))
             (text_field("soak", "Soak time after each wave", &form.soak, "0s"))
-            (text_field("timeout", "A minion fails when offline for", &form.timeout, &timeout))
+            (text_field("offline_limit", "Longest time offline", &form.offline_limit, &offline))
             (text_field("time_limit", "Time limit of a state run", &form.time_limit, &time_limit))
             (text_field("check", "URL to request after each wave", &form.check, "none"))
             (text_field("window", "Maintenance window", &form.window, "none"))
@@ -235,7 +236,7 @@ pub(super) fn form_body(viewer: &Viewer, plan: PlanId, form: &RolloutForm) -> Ma
             (checkbox("no_rollback", "Do not roll back after a failure", &form.no_rollback))
             (checkbox("approve", "Wait for approval before each later wave", &form.approve))
             p class="actions" {
-                button id="preview" name="step" value="preview" { "Preview waves" }
+                button id="preview" name="step" value="preview" { "Show the waves" }
                 " "
                 a class="button quiet" href=(job_path(plan.jid)) { "Cancel" }
             }
@@ -259,23 +260,23 @@ pub(super) fn preview_body(
             tr {
                 th scope="row" { "Wave " (index + 1) }
                 td { (minions.len()) }
-                td class="names" { (minion_names(minions)) }
+                td class="names" { (minion_list(minions)) }
             }
         }
     };
 
     html! {
-        @for notice in &preview.notices { p class="alert warn" { (notice) } }
+        @for notice in &preview.notices { p class="alert warn" { (prose(notice)) } }
         @if !preview.unplanned.is_empty() {
-            p class="alert warn" {
+            div class="alert warn" {
                 "In no wave, because they did not return for the plan: "
-                (minion_names(&preview.unplanned))
+                (minion_list(&preview.unplanned))
             }
         }
         dl class="facts" {
             (fact("Plan", html! { a href=(job_path(plan.jid)) { (plan) } }))
             (fact("Approval", if request.approve { "before each later wave" } else { "none" }))
-            (fact("Timeout", human_millis(request.timeout_ms)))
+            (fact("Offline limit", human_millis(request.timeout_ms)))
             @if request.time_limit_ms > 0 {
                 (fact("Time limit", human_millis(request.time_limit_ms)))
             }
@@ -322,9 +323,9 @@ mod tests {
     #[test]
     fn every_option_survives_the_preview_and_reaches_the_request() {
         let typed = json!({
-            "waves": "2, 100%", "budget": "5%", "healthy_for": "1s", "soak": "2s", "timeout": "3s",
+            "waves": "2, 100%", "budget": "5%", "healthy_for": "1s", "soak": "2s",
             "check": "https://a.example/", "approve": "true", "window": "night", "back_to": "7",
-            "concurrency": "10%", "time_limit": "none",
+            "batch": "10%", "offline_limit": "3s", "time_limit": "none",
         });
         let typed: RolloutForm = serde_json::from_value(typed).expect("a form");
 

@@ -6,37 +6,35 @@ use crate::components::{
 };
 use crate::html::Path;
 use crate::layout::{Freshness, Page, Tab, all_events};
+use crate::long_lists::{ITEMS_MAX, folded_table, minion_list, name_list, target_code};
+use crate::notices::prose;
 use crate::session::{PostedForm, Viewer, redirect};
+use crate::states;
 use crate::text::NO_VALUE;
+use crate::titles::{PlanOutline, rollout_name, rollout_title};
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
 use maud::{Markup, html};
 use saltern_api::http::{HttpError, Operator, PathPart, Query};
-use saltern_api::routes::Api;
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::rollout::{self, MayRollOut};
+use saltern_api::routes::{Api, changes};
 use saltern_api_types::ApiErrorCode;
+use saltern_api_types::changes::JobChanges;
 use saltern_api_types::query::{RolloutListQuery, RolloutQuery};
 use saltern_model::access::Role;
 use saltern_model::automation::workflow::WorkflowKind;
-use saltern_model::freeze::name_some;
 use saltern_model::rollout::{
     MinionState, RolloutControl, RolloutMinion, RolloutStatus, RolloutSummary, RolloutView,
     WaveStatus, WaveView,
 };
 use saltern_wire::io::draw;
-use saltern_wire::text::{plural, truncate};
+use saltern_wire::text::plural;
 use saltern_wire::time::human_millis;
-use saltern_wire::{JobId, LogicalTime, RequestId};
+use saltern_wire::{JobId, LogicalTime, MinionId, RequestId};
 use serde::Deserialize;
 use std::sync::Arc;
-
-/// The most minions in the table of one wave. The page is fetched again every second.
-const ROWS_MAX: usize = 100;
-
-/// The most characters of a target that the list shows.
-const TARGET_CHARS_MAX: usize = 80;
 
 /// Returns the commands to a rollout in wave number `wave`, with the labels of their buttons.
 fn controls(wave: u32) -> [(RolloutControl, &'static str); 5] {
@@ -59,7 +57,8 @@ pub async fn list(
     let query = Query(RolloutListQuery::default());
     let answer = rollout::list(State(Arc::clone(&api)), operator, query, fresh).await?;
     let (freshness, rollouts) = Freshness::split(answer);
-    let body = live_section("rollouts", list_body(&rollouts, freshness.now(&api)));
+    let plan_of = |rollout: &RolloutSummary| PlanOutline::read(&api, rollout.plan.jid);
+    let body = live_section("rollouts", list_body(&rollouts, plan_of, freshness.now(&api)));
 
     let page = Page {
         title: "Rollouts",
@@ -80,12 +79,18 @@ pub async fn show(
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
     let query = Query(RolloutQuery::default());
-    let answer = rollout::show(State(Arc::clone(&api)), operator, id, query, fresh).await?;
+    let answer = rollout::show(State(Arc::clone(&api)), operator.clone(), id, query, fresh).await?;
     let (freshness, view) = Freshness::split(answer);
 
-    let body = show_body(&viewer, &view, freshness.now(&api));
+    // The page is still useful if the plan has left the job cache, or is too large to be grouped.
+    let plan = PathPart(view.summary.plan.to_string());
+    let answer =
+        changes::show(State(Arc::clone(&api)), operator, plan, Fresh::already_checked()).await;
+    let changes = answer.map(|answer| answer.0.value);
+    let body = show_body(&viewer, &view, changes.as_ref(), freshness.now(&api));
 
-    let title = format!("Rollout {}", view.summary.id);
+    let outline = PlanOutline::read(&api, view.summary.plan.jid);
+    let title = rollout_title(&view.summary, outline.as_ref());
     let page = Page {
         title: &title,
         tab: Tab::Rollouts,
@@ -125,14 +130,16 @@ pub async fn confirm(
     // The form carries the request id, so submitting it twice acts only once.
     let request_id = RequestId::from_bytes(draw(&*api.io.entropy));
     let is_dangerous = matches!(control, RolloutControl::Kill | RolloutControl::Unfreeze);
+    let outline = PlanOutline::read(&api, summary.plan.jid);
     let body = html! {
+        p class="call" { (rollout_title(&summary, outline.as_ref())) }
         dl class="facts" {
-            (fact("Rollout", summary.id.to_string()))
+            (fact("Rollout id", summary.id.to_string()))
             (fact("Status", status_badge(&summary)))
-            (fact("Target", code(&summary.target)))
+            (fact("Target", target_code(&summary.target)))
             (fact("Minions", summary.counts_text()))
         }
-        p { (summary.consequences(control)) }
+        p { (prose(summary.consequences(control))) }
         form method="post" action=(rollout_path(summary.id).segment("change")) {
             (form_key_field(&viewer))
             (hidden_field("operation", control.as_str()))
@@ -171,7 +178,7 @@ pub async fn change(
     let answer = rollout::control(&api, caller, id, control, request_id).await?;
 
     // With `revision`, the next page waits until its master has applied this change.
-    Ok(redirect(&rollout_path(id).query("revision", answer.0.revision.0)))
+    Ok(redirect(&rollout_path(id).query("log_index", answer.0.log_index.0)))
 }
 
 /// Returns the command that is called `name`, with its label. An approval is for `wave`.
@@ -190,45 +197,65 @@ fn rollout_path(id: JobId) -> Path {
     workflow_path(WorkflowKind::Rollout, id)
 }
 
-/// Renders the page of one rollout at the cluster time `now`.
-pub(super) fn show_body(viewer: &Viewer, view: &RolloutView, now: LogicalTime) -> Markup {
+/// Renders the page of one rollout at the cluster time `now`. `plan` has the changes of its plan,
+/// or the reason why they cannot be shown.
+pub(super) fn show_body(
+    viewer: &Viewer,
+    view: &RolloutView,
+    plan: Result<&JobChanges, &HttpError>,
+    now: LogicalTime,
+) -> Markup {
     let has_stopped = view.summary.stop.is_some();
     html! {
         (live_section("rollout", overview(viewer, view, now)))
+        h2 { "Changes" }
+        @match plan {
+            Ok(plan) => { (states::planned_changes(plan)) },
+            Err(error) => {
+                p class="empty" { "The plan cannot be shown: " (prose(&error.0.message)) }
+            },
+        }
         (live_section("waves", html! {
             @for wave in &view.waves { (wave_section(wave, has_stopped)) }
         }))
     }
 }
 
-/// Renders the list of `rollouts` at the cluster time `now`.
-pub(super) fn list_body(rollouts: &[RolloutSummary], now: LogicalTime) -> Markup {
+/// Renders the list of `rollouts` at the cluster time `now`. `plan_of` reads the plan of one.
+pub(super) fn list_body(
+    rollouts: &[RolloutSummary],
+    plan_of: impl Fn(&RolloutSummary) -> Option<PlanOutline>,
+    now: LogicalTime,
+) -> Markup {
     if rollouts.is_empty() {
         return html! {
             p class="empty" {
-                "There are no rollouts. Start one with " (code("saltern rollout start")) "."
+                "There are no rollouts. Start one with " (code("saltern apply --waves"))
+                ", or from the page of a plan."
             }
         };
     }
 
     let rows = html! {
         @for rollout in rollouts {
+            @let plan = plan_of(rollout);
             tr {
-                th scope="row" class="nowrap" {
-                    a href=(rollout_path(rollout.id)) { (rollout.id) }
+                th scope="row" {
+                    a href=(rollout_path(rollout.id)) { (rollout_name(rollout, plan.as_ref())) }
+                    @if let Some(subject) = plan.as_ref().and_then(|plan| plan.subject.as_ref()) {
+                        div class="soft" { (subject) }
+                    }
                 }
                 td { (status_badge(rollout)) }
-                td { (code(truncate(&rollout.target, TARGET_CHARS_MAX))) }
                 td class="wide nowrap" { (rollout.wave) " of " (rollout.wave_count) }
-                td { (progress_bar(rollout)) }
-                td class="nowrap" { (rollout.failed) " (budget " (rollout.budget) ")" }
+                td class="wide" { (progress_bar(rollout)) }
+                td { (rollout.failed) " " span class="nowrap" { "(budget " (rollout.budget) ")" } }
                 td class="wide" { (rollout.user) }
                 td class="wide" { (timestamp_with_age(rollout.started, now)) }
             }
         }
     };
-    let columns =
-        ["Rollout", "Status", "Target", "~Wave", "Changed", "Failed", "~User", "~Started"];
+    let columns = ["Rollout", "Status", "~Wave", "~Changed", "Failed", "~User", "~Started"];
     table("Rollouts, newest first", &columns, rows)
 }
 
@@ -237,33 +264,41 @@ fn overview(viewer: &Viewer, view: &RolloutView, now: LogicalTime) -> Markup {
     let summary = &view.summary;
     let duration_or =
         |millis: u64, zero: &str| if millis == 0 { zero.to_owned() } else { human_millis(millis) };
+
+    // The waves, which say more about each failure, are below the changes.
+    let entries = view.waves.iter().flat_map(|wave| &wave.minions);
+    let failed: Vec<MinionId> =
+        entries.filter(|entry| is_failure(entry)).map(|entry| entry.minion.clone()).collect();
+
     html! {
         @if summary.stop.is_some() {
-            p class="alert bad" { "This rollout " (summary.status_text()) "." }
+            p class="alert bad" { "This rollout " (prose(summary.status_text())) "." }
         }
-        @if let Some(text) = summary.freeze_text() { p class="alert warn" { (text) } }
-        @for notice in &view.notices { p class="alert warn" { (notice) } }
+        @if !failed.is_empty() {
+            div class="alert bad" { "Failed: " (minion_list(&failed)) }
+        }
+        @if let Some(text) = summary.freeze_text() { p class="alert warn" { (prose(text)) } }
+        @for notice in &view.notices { p class="alert warn" { (prose(notice)) } }
 
         dl class="facts" {
             (fact("Status", status_badge(summary)))
-            @if let Some(wait) = &summary.waiting_for { (fact("Waiting for", wait.to_string())) }
+            @if let Some(wait) = &summary.waiting_for { (fact("Waiting for", prose(wait))) }
             (fact("Changed", progress_bar(summary)))
             (fact("Failed", html! { (summary.failed) " (budget " (summary.budget) ")" }))
             @if summary.skipped > 0 { (fact("Skipped", summary.skipped)) }
             @if !view.unplanned.is_empty() {
-                (fact("Did not return for the plan", name_some(&view.unplanned)))
+                (fact("Did not return for the plan", minion_list(&view.unplanned)))
             }
-            (fact("Plan", html! { a href=(job_path(summary.plan.jid)) { (summary.plan) } }))
-            (fact("Target", code(&summary.target)))
+            (fact("Target", target_code(&summary.target)))
             (fact("Started by", &summary.user))
             (fact("Started", timestamp_with_age(summary.started, now)))
             @if let Some(ended) = summary.ended { (fact("Ended", timestamp(ended))) }
         }
         dl class="facts small" {
-            (fact("Concurrency", plural(view.concurrency, "minion")))
+            (fact("Batch size", plural(view.concurrency, "minion")))
             (fact("Healthy for", duration_or(view.healthy_for_ms, "one check")))
             (fact("Soak time", duration_or(view.soak_ms, "none")))
-            (fact("Timeout", human_millis(view.timeout_ms)))
+            (fact("Offline limit", human_millis(view.timeout_ms)))
             (fact("Time limit", duration_or(view.time_limit_ms, "none")))
             (fact("Approval", if view.approve { "before each later wave" } else { "none" }))
             @if let Some(site) = &view.check_site { (fact("URL check", code(site))) }
@@ -275,6 +310,8 @@ fn overview(viewer: &Viewer, view: &RolloutView, now: LogicalTime) -> Markup {
                     @if let Some(jid) = step.jid { ", in job " (job_link(jid)) }
                 }))
             }
+            (fact("Plan", html! { a href=(job_path(summary.plan.jid)) { (summary.plan) } }))
+            (fact("Rollout id", code(summary.id)))
         }
         @if viewer.has_role(Role::Operator) { (control_links(summary)) }
     }
@@ -326,30 +363,35 @@ fn wave_section(wave: &WaveView, has_stopped: bool) -> Markup {
     let mut minions: Vec<&RolloutMinion> = wave.minions.iter().collect();
     minions.sort_by_key(|entry| entry.rank());
     let count = plural(minions.len(), "minion");
-    let rows = html! {
-        @for entry in minions.iter().take(ROWS_MAX) { (minion_row(entry, has_stopped)) }
-    };
+    let failures = wave.minions.iter().filter(|entry| is_failure(entry)).count();
 
     html! {
         h2 id=(step_anchor(&format!("wave {}", wave.number))) { "Wave " (wave.number) " " (state) }
         @if wave.status == WaveStatus::Pending {
-            p class="names" { (count) ": " (wave.minions_text()) }
+            div class="names" {
+                (count) ": "
+                (name_list(&wave.minions, ITEMS_MAX, |entry| minion_link(&entry.minion)))
+            }
         } @else {
             p class="hint" id=(step_anchor(&format!("check {}", wave.number))) {
                 @if let Some(started) = wave.started { "Began at " (timestamp(started)) ". " }
                 @if let Some(user) = &wave.approved_by { "Approved by " (user) ". " }
                 @if let Some(jid) = wave.check_jid { "Checked again in job " (job_link(jid)) "." }
             }
-            (table(
+            (folded_table(
                 &format!("{count} of wave {}, failures first", wave.number),
                 &["Minion", "State", "Detail", "Job"],
-                rows,
+                &minions,
+                failures,
+                |entry| minion_row(entry, has_stopped),
             ))
-            @if minions.len() > ROWS_MAX {
-                p { "And " (plural(minions.len() - ROWS_MAX, "more minion")) "." }
-            }
         }
     }
+}
+
+/// Returns whether the minion has failed, which gives it the first rank.
+fn is_failure(entry: &RolloutMinion) -> bool {
+    entry.rank() == 0
 }
 
 fn minion_row(entry: &RolloutMinion, has_stopped: bool) -> Markup {
@@ -372,7 +414,7 @@ fn minion_row(entry: &RolloutMinion, has_stopped: bool) -> Markup {
                     (badge(tone, entry.state))
                 }
             }
-            td { (entry.detail.as_deref().unwrap_or(NO_VALUE)) }
+            td { (prose(entry.detail.as_deref().unwrap_or(NO_VALUE))) }
             td {
                 @if let Some(jid) = entry.jid {
                     a href=(job_path(jid).segment(&entry.minion)) { (jid) }

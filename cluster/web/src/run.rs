@@ -1,6 +1,6 @@
 //! The pages that start a job: a form, then a preview of the matching minions, then the submission.
 //!
-//! An earlier job or a saved command can fill in the form. It then passes the same preview.
+//! An earlier job or a saved job can fill in the form. It then passes the same preview.
 
 use crate::components::{Tone, badge, fact, job_path};
 use crate::forms::{
@@ -10,8 +10,9 @@ use crate::forms::{
 use crate::html::Path;
 use crate::job_form::JobForm;
 use crate::layout::{Freshness, Page, Tab};
+use crate::long_lists::minion_list;
 use crate::session::{PostedForm, Viewer, redirect};
-use crate::{commands, function_help};
+use crate::{function_help, saved_jobs};
 use axum::Extension;
 use axum::extract::State;
 use axum::http::HeaderMap;
@@ -32,9 +33,6 @@ use saltern_wire::{JobId, MinionId, Ordinal, RequestId};
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// The most minions that a preview lists by name. The rest are only counted.
-const NAMED_MINIONS_MAX: usize = 50;
-
 /// The query parameters that are not fields of the form.
 #[derive(Debug, Default, Deserialize)]
 pub struct Parameters {
@@ -46,7 +44,7 @@ pub struct Parameters {
     /// Whether to target only the minions on which the job `again` failed.
     #[serde(default)]
     failed: bool,
-    /// The name of the saved command from which to fill in the form.
+    /// The name of the saved job from which to fill in the form.
     saved: Option<String>,
 }
 
@@ -61,7 +59,7 @@ pub(super) struct Preview {
 /// Serves `GET /ui/run`. Shows the form, or the preview once target and function are filled in. An
 /// invalid form is shown again with the reason.
 ///
-/// Fails if the job or the saved command that is to be repeated cannot be read.
+/// Fails if the job or the saved job that is to be repeated cannot be read.
 pub async fn show(
     State(api): State<Arc<Api>>,
     viewer: Viewer,
@@ -99,7 +97,7 @@ pub async fn show(
             (function_help::help(&form.function))
         }
         (function_help::suggestions())
-        (commands::list_body(&viewer, &saved))
+        (saved_jobs::list_body(&viewer, &saved))
     };
 
     let page = Page { title: "Run", tab: Tab::Run, freshness: Some(freshness), stream: None, body };
@@ -139,7 +137,7 @@ pub(super) async fn start_job(
     let (freshness, submitted) = Freshness::split(answer);
 
     // With `revision`, the next page waits until its master knows the job.
-    Ok(redirect(&job_path(submitted.jid).query("revision", freshness.revision)))
+    Ok(redirect(&job_path(submitted.jid).query("log_index", freshness.log_index)))
 }
 
 /// Renders the links that repeat `job`, if it has ended. A plan is applied from its own page.
@@ -160,7 +158,7 @@ pub(super) fn repeat_links(job: &JobSummary) -> Markup {
     }
 }
 
-/// Returns the form for the page: that of the job or the saved command in `parameters`, or else
+/// Returns the form for the page: that of the job or the saved job in `parameters`, or else
 /// the one that the user has `typed`.
 async fn fill_in(
     api: &Arc<Api>,
@@ -229,7 +227,7 @@ pub(super) fn form_body(form: &JobForm) -> Markup {
         form class="column" method="get" action="/ui/run" {
             (form.controls())
             p class="actions" {
-                button id="preview" { "Preview targets" }
+                button id="preview" { "Show the minions" }
                 " "
                 button id="help" class="quiet" name="edit" value="true" formnovalidate {
                     "Show help"
@@ -272,7 +270,7 @@ pub(super) fn confirm_body(
             }
             p class="actions" { (edit_link) }
         } @else {
-            p class="names" { (minion_names(minions)) }
+            div class="names" { (minion_list(minions)) }
             form method="post" action="/ui/run" {
                 (change_fields(viewer, run_id))
                 (hidden_fields(&form.fields()))
@@ -283,15 +281,6 @@ pub(super) fn confirm_body(
                 }
             }
         }
-        @if viewer.has_role(Role::Admin) { (commands::save_form(viewer, form, save_id)) }
-    }
-}
-
-/// Formats the ids of the first minions and the number of the remaining ones.
-pub(super) fn minion_names(minions: &[MinionId]) -> String {
-    let names: Vec<&str> = minions.iter().take(NAMED_MINIONS_MAX).map(MinionId::as_str).collect();
-    match minions.len() - names.len() {
-        0 => names.join(", "),
-        omitted => format!("{} and {}", names.join(", "), plural(omitted, "more minion")),
+        @if viewer.has_role(Role::Admin) { (saved_jobs::save_form(viewer, form, save_id)) }
     }
 }

@@ -9,7 +9,7 @@
 //! The cookie's key is derived from the cluster's state secret. Any master can therefore decrypt
 //! the cookie, no master stores it, and sessions survive a restart. A sign-out is recorded in the
 //! replicated state until the session would have expired, so a copy of the cookie is useless
-//! afterwards. ADR 0032 explains this design.
+//! afterwards. ADR 32 explains this design.
 //!
 //! Only the cookie authenticates a request. The browser's own `Authorization` header and the user
 //! of the Unix socket are ignored, because any site can make a browser send a request. The cookie

@@ -1,10 +1,13 @@
 //! Rendering of state results with their diffs: for one minion, for a whole job, and as drift.
 
 use crate::components::{
-    Tone, badge, code, fact, hidden_field, job_path, result_link, timestamp_with_age,
+    Tone, badge, fact, hidden_field, job_path, minion_link, result_link, revision_path,
+    timestamp_with_age,
 };
 use crate::forms::{change_fields, checkbox, new_request_id, required_field};
 use crate::layout::{Freshness, Page, Tab};
+use crate::long_lists::{ITEMS_MAX, name_list};
+use crate::notices::prose;
 use crate::session::Viewer;
 use axum::Extension;
 use axum::extract::State;
@@ -13,15 +16,16 @@ use maud::{Markup, html};
 use saltern_api::http::{HttpError, Operator};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, changes};
-use saltern_api_types::changes::{Drift, JobChanges, StateSummary};
+use saltern_api_types::changes::{Drift, GroupedChange, JobChanges, StateSummary};
 use saltern_api_types::grouping::parse_state_results;
 use saltern_model::access::Role;
 use saltern_wire::catalog::{self, Flag};
+use saltern_wire::files::TreeKind;
 use saltern_wire::plan::Leftover;
 use saltern_wire::state_run::StateStatus;
 use saltern_wire::text::{plural, truncate};
-use saltern_wire::{JobId, LEFT_OUT, LogicalTime, MinionId, RequestId, Value};
-use std::collections::BTreeSet;
+use saltern_wire::{LEFT_OUT, LogicalTime, MinionId, RequestId, Value};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 // The following limits keep a page small enough that the browser does not stall.
@@ -29,8 +33,16 @@ use std::sync::Arc;
 /// The maximum number of entries in a page's main list, such as the Salt states of one run.
 const ENTRIES_MAX: usize = 500;
 
-/// The most items in a list inside an entry, such as the minions that share a change.
+/// The most items in a list inside an entry, such as the drifted states of one minion.
 const NESTED_ITEMS_MAX: usize = 50;
+
+/// The number of names of minions that the entries of one page share among them. Each entry still
+/// gets [`NESTED_ITEMS_MAX`].
+const NAMES_MAX: usize = 10_000;
+
+/// The number of a rollout's changes, or of the kinds of drift, that are shown before the others
+/// are folded.
+const ENTRIES_SHOWN: usize = 10;
 
 /// The most lines that are shown of one state's details.
 const LINES_MAX: usize = 400;
@@ -86,19 +98,21 @@ pub(super) fn distinct_changes(job: &JobChanges) -> Markup {
     // A plan is a dry run whose changes can be applied later. Offer it only if it changes
     // something.
     let plan = job.plan_with_changes();
+    let links = |minions: &[MinionId]| minion_links(job, minions);
+    let changes = failures_first(job);
 
     html! {
-        @for notice in &job.notices { p class="alert warn" { (notice) } }
+        @for notice in &job.notices { p class="alert warn" { (prose(notice)) } }
         h2 { (plural(job.changes.len(), "distinct change")) }
         dl class="facts small" {
-            (fact("Revisions", code(job.format_revisions())))
+            (fact("Revisions", revision_links(job)))
             @if let Some(plan) = plan {
                 (fact("On the command line", html! { code { "saltern apply " (plan) } }))
             }
         }
 
         @for stale in &job.stale {
-            p { (badge(Tone::Warn, "stale")) " " (stale.to_string()) }
+            p { (badge(Tone::Warn, "stale")) " " (prose(stale)) }
         }
 
         (render_first(ENTRIES_MAX, job.errors.iter(), |(error, minions)| html! {
@@ -108,27 +122,25 @@ pub(super) fn distinct_changes(job: &JobChanges) -> Markup {
                 } @else {
                     h3 { (badge(Tone::Bad, "no state ran")) }
                 }
-                (minion_links(job.jid, minions))
+                (links(minions))
                 pre { (error) }
             }
         }))
-        (render_first(ENTRIES_MAX, job.changes.iter(), |change| {
-            state_entry(&change.state, Some(minion_links(job.jid, &change.minions)))
-        }))
+        (render_first(ENTRIES_MAX, changes.iter(), |change| change_entry(job, change)))
 
         @if !job.leftovers.is_empty() {
             h2 { (plural(job.leftovers.len(), "leftover")) }
             (render_first(ENTRIES_MAX, job.leftovers.iter(), |group| {
-                leftover_entry(&group.leftover, Some(minion_links(job.jid, &group.minions)))
+                leftover_entry(&group.leftover, Some(links(&group.minions)))
             }))
         }
         @if !job.unchanged.is_empty() {
             h2 { "No changes needed" }
-            (minion_links(job.jid, &job.unchanged))
+            (links(&job.unchanged))
         }
         @if !job.applied_before.is_empty() {
             h2 { "Applied before, and not checked again" }
-            (minion_links(job.jid, &job.applied_before))
+            (links(&job.applied_before))
         }
         @if !job.commands.is_empty() {
             h2 { "Commands run during the dry run" }
@@ -139,9 +151,61 @@ pub(super) fn distinct_changes(job: &JobChanges) -> Markup {
     }
 }
 
+/// Renders the distinct changes of `plan` for the page of its rollout. All but the first are
+/// folded, so that the waves stay within reach.
+pub(super) fn planned_changes(plan: &JobChanges) -> Markup {
+    let changes = failures_first(plan);
+    let failures = changes.iter().filter(|change| change.state.status.is_failure()).count();
+    let (shown, folded) = changes.split_at(changes.len().min(failures.max(ENTRIES_SHOWN)));
+
+    html! {
+        p class="hint" {
+            "The plan has " (plural(changes.len(), "distinct change")) ", from "
+            (revision_links(plan)) "."
+        }
+        (render_first(ENTRIES_MAX, shown.iter(), |change| change_entry(plan, change)))
+        @if !folded.is_empty() {
+            details class="more" {
+                summary { (plural(folded.len(), "more change")) }
+                (render_first(ENTRIES_MAX, folded.iter(), |change| change_entry(plan, change)))
+            }
+        }
+    }
+}
+
+/// Returns the changes of `job` with the failures first, and otherwise in the order of the run.
+fn failures_first(job: &JobChanges) -> Vec<&GroupedChange> {
+    let mut changes: Vec<&GroupedChange> = job.changes.iter().collect();
+    changes.sort_by_key(|change| !change.state.status.is_failure());
+    changes
+}
+
+fn change_entry(job: &JobChanges, change: &GroupedChange) -> Markup {
+    state_entry(&change.state, Some(minion_links(job, &change.minions)))
+}
+
+/// Renders the revisions of `job` as links to their pages.
+fn revision_links(job: &JobChanges) -> Markup {
+    let files = job.revisions.files.iter().map(|entry| (TreeKind::Files, entry));
+    let pillar = job.revisions.pillar.iter().map(|entry| (TreeKind::Pillar, entry));
+
+    html! {
+        @for (index, (tree, (name, commit))) in files.chain(pillar).enumerate() {
+            @if index > 0 { ", " }
+            a href=(revision_path(tree, name, commit)) {
+                code { (tree) "/" (name) " " (commit.short()) }
+            }
+        }
+    }
+}
+
 /// Renders one minion's return as a list of states. Returns `None` if it holds no state results.
 pub(super) fn state_results(value: &Value) -> Option<Markup> {
-    let states = parse_state_results(value).filter(|states| !states.is_empty())?;
+    let mut states = parse_state_results(value).filter(|states| !states.is_empty())?;
+    if states.len() > ENTRIES_MAX {
+        states.sort_by_key(|state| !state.status.is_failure());
+    }
+
     let entries = value.as_object()?.values();
     let revisions: BTreeSet<_> =
         entries.filter_map(|entry| entry["__revision__"].as_str()).collect();
@@ -170,13 +234,13 @@ pub(super) fn notable_results(value: &Value) -> Option<Markup> {
     })
 }
 
-/// Renders a summary of the latest drift checks, and a section for each check that found drift.
+/// Renders a summary of the latest drift checks, and a section for each distinct finding.
 fn drift_body(checks: &[Drift], now: LogicalTime) -> Markup {
     let drifted: Vec<&Drift> = checks.iter().filter(|check| check.has_drift()).collect();
     let with_leftovers: Vec<&Drift> =
         checks.iter().filter(|check| !check.leftovers.is_empty()).collect();
-    let with_findings: Vec<&Drift> =
-        checks.iter().filter(|check| check.has_drift() || !check.leftovers.is_empty()).collect();
+    let groups = equal_findings(checks);
+    let (shown, folded) = groups.split_at(groups.len().min(ENTRIES_SHOWN));
     let oldest_check = checks.iter().map(|check| check.checked).min();
     let stale: BTreeSet<String> =
         checks.iter().flat_map(|check| &check.stale).map(ToString::to_string).collect();
@@ -185,7 +249,7 @@ fn drift_body(checks: &[Drift], now: LogicalTime) -> Markup {
         p {
             "Drift is a change made on a host after its states were applied. This page shows the \
              latest check of each minion. "
-            "On the command line, check again with " code { "saltern drift '*'" } ". "
+            "On the command line, check again with " code { "saltern plan --drift '*'" } ". "
             "Add " code { "--leftovers" } " to find what the state tree no longer mentions."
         }
         dl class="facts" {
@@ -199,19 +263,50 @@ fn drift_body(checks: &[Drift], now: LogicalTime) -> Markup {
             }
         }
         @for problem in stale.iter().take(NESTED_ITEMS_MAX) {
-            p { (badge(Tone::Warn, "checked against stale files")) " " (problem) }
+            p { (badge(Tone::Warn, "checked against stale files")) " " (prose(problem)) }
         }
-        (render_first(ENTRIES_MAX, with_findings.iter(), |drift| drift_section(drift, now)))
+        @for group in shown { (drift_section(group, now)) }
+        @if !folded.is_empty() {
+            details class="more" {
+                summary { "Other findings on " (count_minions(folded.iter().flatten().copied())) }
+                (render_first(ENTRIES_MAX, folded.iter(), |group| drift_section(group, now)))
+            }
+        }
     }
 }
 
-fn drift_section(drift: &Drift, now: LogicalTime) -> Markup {
+/// Groups the `checks` that have found something by their findings. The largest group is first.
+fn equal_findings(checks: &[Drift]) -> Vec<Vec<&Drift>> {
+    let mut groups: BTreeMap<String, Vec<&Drift>> = BTreeMap::new();
+    for check in checks.iter().filter(|check| check.has_drift() || !check.leftovers.is_empty()) {
+        let findings = serde_json::json!([check.states, check.unlisted, check.leftovers]);
+        groups.entry(findings.to_string()).or_default().push(check);
+    }
+
+    let mut groups: Vec<Vec<&Drift>> = groups.into_values().collect();
+    groups.sort_by(|one, other| {
+        other.len().cmp(&one.len()).then_with(|| one[0].minion.cmp(&other[0].minion))
+    });
+    groups
+}
+
+/// Renders the findings that all checks of `group` have in common.
+fn drift_section(group: &[&Drift], now: LogicalTime) -> Markup {
+    let Some(drift) = group.first() else { return Markup::default() };
+
     html! {
         section {
-            h2 { (drift.minion) }
-            p class="hint" {
-                a href=(job_path(drift.jid).segment(&drift.minion)) { "Plan" }
-                " from " (timestamp_with_age(drift.checked, now))
+            @if group.len() == 1 {
+                h2 { (minion_link(&drift.minion)) }
+                p class="hint" {
+                    a href=(job_path(drift.jid).segment(&drift.minion)) { "Plan" }
+                    " from " (timestamp_with_age(drift.checked, now))
+                }
+            } @else {
+                h2 { (count_minions(group.iter().copied())) }
+                div class="names" {
+                    (name_list(group, ITEMS_MAX, |check| result_link(check.jid, &check.minion)))
+                }
             }
             (render_first(NESTED_ITEMS_MAX, drift.states.iter(), |state| state_entry(state, None)))
             @if drift.unlisted > 0 {
@@ -280,12 +375,16 @@ fn state_details(state: &StateSummary) -> Markup {
     // Ask for one line too many. If that line exists, it becomes the note that there is more.
     let mut lines = state.details(LINES_MAX + 1);
     if let Some(last) = lines.get_mut(LINES_MAX) {
-        *last = "… run `saltern job show` to see the rest".into();
+        *last = "… the rest is in the output of saltern job show".into();
     }
+    diff_lines(lines.iter().map(String::as_str))
+}
 
+/// Renders `lines`, with the added and the removed ones in colour.
+pub(super) fn diff_lines<'a>(lines: impl Iterator<Item = &'a str>) -> Markup {
     html! {
         pre {
-            @for line in &lines {
+            @for line in lines {
                 span class=[diff_class(line)] { (truncate(line, LINE_CHARS_MAX)) "\n" }
             }
         }
@@ -301,14 +400,15 @@ fn diff_class(line: &str) -> Option<&'static str> {
     }
 }
 
-/// Renders the number of `minions`, followed by links to their results in the job `jid`.
-fn minion_links(jid: JobId, minions: &[MinionId]) -> Markup {
+/// Renders the number of `minions`, followed by links to their results in `job`.
+fn minion_links(job: &JobChanges, minions: &[MinionId]) -> Markup {
+    let entries = job.changes.len() + job.errors.len() + job.leftovers.len();
+    let names_max = (NAMES_MAX / entries.max(1)).clamp(NESTED_ITEMS_MAX, ITEMS_MAX);
+
     html! {
-        p class="names" {
-            (plural(minions.len(), "minion")) ":"
-            (render_first(NESTED_ITEMS_MAX, minions.iter(), |minion| html! {
-                " " (result_link(jid, minion))
-            }))
+        div class="names" {
+            (plural(minions.len(), "minion")) ": "
+            (name_list(minions, names_max, |minion| result_link(job.jid, minion)))
         }
     }
 }
@@ -324,5 +424,31 @@ fn render_first<T>(
     html! {
         @for item in items.take(limit) { (render(item)) }
         @if omitted > 0 { " … and " (omitted) " more" }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn check(minion: &str, unlisted: u32) -> Drift {
+        let check = json!({
+            "minion": minion, "jid": "20261123000630290107", "checked": 0, "states": [],
+            "unlisted": unlisted,
+        });
+        serde_json::from_value(check).expect("a check")
+    }
+
+    #[test]
+    fn minions_with_the_same_drift_share_one_section() {
+        let mut checks = vec![check("clean", 0), check("db-1", 2)];
+        checks.extend((0..800).map(|number| check(&format!("web-{number}"), 1)));
+
+        let html = drift_body(&checks, LogicalTime::ZERO).into_string();
+
+        assert_eq!(html.matches("<section>").count(), 2);
+        assert!(html.contains("<h2>800 minions</h2>") && html.contains(">db-1<"), "{html}");
+        assert!(!html.contains("clean"), "{html}");
     }
 }

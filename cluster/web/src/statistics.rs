@@ -1,13 +1,15 @@
-//! The statistics page: the graphs of a group of hosts, and its hosts with the worst figures.
+//! The statistics page: the graphs of a group of minions, and its minions with the worst figures.
 //!
 //! The page does not update itself, because the graphs of a large group are costly to compute.
 
-use crate::chart::{chart_grid, range_picker};
+use crate::chart::chart_grid;
 use crate::components::{compound_target, target_field};
+use crate::forms::{Field, hidden_fields};
 use crate::html::Path;
 use crate::layout::{Freshness, Page, Tab};
-use crate::rankings::{RANKED_HOSTS, busiest_hosts, running_out_of_disk};
+use crate::rankings::{RANKED_MINIONS, busiest_minions, running_out_of_disk};
 use crate::session::Viewer;
+use crate::time_range::{RangeParameters, range_controls};
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
@@ -17,27 +19,28 @@ use saltern_api::routes::Api;
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::statistics::{self, GraphRequest, Period};
 use saltern_api_types::statistics::{GroupStatistics, RankBy, Ranking};
+use saltern_wire::LogicalTime;
 use serde::Deserialize;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// The query parameters of the statistics page.
 #[derive(Debug, Default, Deserialize)]
 pub struct Parameters {
-    /// The compound target that selects the hosts. If it is empty, all hosts are shown.
+    /// The compound target that selects the minions. If it is empty, all minions are shown.
     #[serde(default)]
     pub(super) target: String,
-    /// The length of the period, such as `6h`.
-    pub(super) last: Option<String>,
+    /// The period that the graphs show.
+    #[serde(flatten)]
+    pub(super) range: RangeParameters,
 }
 
-/// The statistics of the selected hosts.
+/// The statistics of the selected minions.
 pub(super) struct Group {
-    /// The range that the user has chosen, or zero.
-    pub(super) range: Duration,
+    /// The period that the graphs show.
+    pub(super) period: Period,
     /// The graphs.
     pub(super) statistics: GroupStatistics,
-    /// The hosts with the worst current figures.
+    /// The minions with the worst current figures.
     pub(super) rankings: Vec<Ranking>,
 }
 
@@ -61,9 +64,14 @@ pub async fn show(
 
     match read(&api, &operator, &parameters).await {
         Ok((freshness, group)) => {
-            Ok(page(Some(freshness), body(&parameters, &group)).respond(&api, &viewer))
+            let content = body(&parameters, &group, freshness.now(&api));
+            Ok(page(Some(freshness), content).respond(&api, &viewer))
         }
-        Err(error) => page(None, target_form(&parameters)).explain_invalid(&api, &viewer, error),
+        Err(error) => {
+            // The form drops the period, because that may be the invalid value.
+            let form = target_form(&parameters.target, &[]);
+            page(None, form).explain_invalid(&api, &viewer, error)
+        }
     }
 }
 
@@ -74,52 +82,47 @@ async fn read(
 ) -> Result<(Freshness, Group), HttpError> {
     let target = || compound_target(&parameters.target);
 
-    let period = Period::parse(parameters.last.as_deref(), None, api.consensus.now())?;
+    let period = parameters.range.period(api.consensus.now())?;
     let request = GraphRequest::all(period);
     let answer = statistics::group_statistics(api, operator, target(), request).await?;
     let (_, group) = Freshness::split(answer);
 
-    let answer = statistics::rankings(api, operator, target(), &RankBy::ALL, RANKED_HOSTS).await?;
+    let answer =
+        statistics::rankings(api, operator, target(), &RankBy::ALL, RANKED_MINIONS).await?;
     let (freshness, rankings) = Freshness::split(answer);
-    Ok((freshness, Group { range: chosen_range(period), statistics: group, rankings }))
+    Ok((freshness, Group { period, statistics: group, rankings }))
 }
 
-/// Returns the range to highlight in the choice of ranges. It is zero if the user has chosen none,
-/// because the graphs are then fitted to the history.
-pub(super) fn chosen_range(period: Period) -> Duration {
-    if period.is_default { Duration::ZERO } else { period.last }
-}
-
-/// Renders the form that selects the hosts, their graphs, and their rankings.
-pub(super) fn body(parameters: &Parameters, group: &Group) -> Markup {
+/// Renders the form that selects the minions, their graphs, and their rankings.
+pub(super) fn body(parameters: &Parameters, group: &Group, now: LogicalTime) -> Markup {
     let statistics = &group.statistics;
-    let link = |last: &str| {
-        Path::new("/ui/statistics").query("target", &parameters.target).query("last", last)
-    };
-    let hosts = Path::new("/ui/minions").query("target", &parameters.target);
+    let page = Path::new("/ui/statistics");
+    let kept = [("target", parameters.target.as_str())];
+    let minions = Path::new("/ui/minions").query("target", &parameters.target);
 
     html! {
-        (target_form(parameters))
+        (target_form(&parameters.target, &parameters.range.fields()))
         @if statistics.matched == 0 {
-            p class="empty" { "No hosts match the target." }
+            p class="empty" { "No minions match the target." }
         } @else {
             div class="toolbar" {
-                p { (statistics.coverage_text()) " " a href=(hosts) { "List the hosts" } }
-                (range_picker(group.range, link))
+                p { (statistics.coverage_text()) " " a href=(minions) { "List the minions" } }
+                (range_controls(group.period, now, &page, &kept))
             }
             (chart_grid(&statistics.graphs, &statistics.marks))
             (running_out_of_disk(&group.rankings))
             h2 { "Highest usage now" }
-            (busiest_hosts(&group.rankings))
+            (busiest_minions(&group.rankings))
         }
     }
 }
 
-fn target_form(parameters: &Parameters) -> Markup {
+/// Renders the form that changes `target`, and keeps the parameters `kept`.
+fn target_form(target: &str, kept: &[Field<'_>]) -> Markup {
     html! {
         form class="row filters" method="get" role="search" action="/ui/statistics" {
-            (target_field(&parameters.target))
-            @if let Some(last) = &parameters.last { input type="hidden" name="last" value=(last); }
+            (target_field(target))
+            (hidden_fields(kept))
             button { "Show" }
         }
     }

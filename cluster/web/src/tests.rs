@@ -5,6 +5,7 @@
 
 use crate::html::Document;
 use crate::layout::{Freshness, OtherMaster, Page, Tab};
+use crate::operations::Operations;
 use crate::session::Viewer;
 use crate::*;
 use proptest::prelude::*;
@@ -17,13 +18,14 @@ use saltern_api_types::reactor::{AutomationView, EventReport};
 use saltern_api_types::{
     ClusterStatus, Coverage, HistoryStep, HistoryStepKind, JobHistory, JobPage, JobState,
     JobSummary, JobView, KeySelection, KeyView, MemberStatus, MinionView, MissingMinion, Presence,
-    ReturnView,
+    Resource, ReturnView,
 };
 use saltern_model::access::Role;
 use saltern_model::automation::orchestration::OrchestrationView;
 use saltern_model::automation::reaction::ReactionRecord;
 use saltern_model::key::KeyState;
 use saltern_model::rollout::RolloutView;
+use saltern_model::settings::Settings;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::Address;
 use saltern_wire::job::Progress;
@@ -160,6 +162,7 @@ pub(super) fn cluster_status(text: &str) -> ClusterStatus {
         warnings: vec![saltern_api_types::ClusterWarning {
             check: text.to_owned(),
             subject: text.to_owned(),
+            about: Some(Resource::Master(text.to_owned())),
             text: text.to_owned(),
             remedy: text.to_owned(),
             is_error: true,
@@ -173,29 +176,14 @@ pub(super) fn minion_view(text: &str) -> MinionView {
     grains.insert("nested".to_owned(), serde_json::json!({ text: [text, 1, null] }));
 
     MinionView {
-        id: minion("web-1"),
-        ordinal: Ordinal(1),
-        presence: Presence::Connected,
         master: Some(text.to_owned()),
         since: Some(NOW),
         version: Some(text.to_owned()),
         round_trip_us: Some(900),
         last_job: Some(job_id()),
-        last_good: None,
         grains: Some(grains),
         coverage: PARTIAL_COVERAGE,
-        conditions: Vec::new(),
-        cloned: None,
-        freezes: Vec::new(),
-        storage_error: None,
-        fanout_error: None,
-        transport: None,
-        problems: saltern_wire::agent::MinionProblems::default(),
-        events_throttled: None,
-        congestion_refusal: None,
-        kind: Default::default(),
-        stock: None,
-        masters: Vec::new(),
+        ..MinionView::new(minion("web-1"), Ordinal(1), Presence::Connected)
     }
 }
 
@@ -223,6 +211,7 @@ pub(super) fn job_summary(text: &str) -> JobSummary {
         batch: None,
         scheduled: None,
         returners: vec![text.to_owned()],
+        trace: None,
         cause: Some(saltern_wire::event::Cause {
             rule: saltern_model::automation::AutomationId(text.to_owned()),
             event: "7.0".parse().expect("an id"),
@@ -235,6 +224,17 @@ pub(super) fn job_summary(text: &str) -> JobSummary {
             payer: None,
         }),
     }
+}
+
+/// Returns a job that the rollout of [`rollout_view`] has opened.
+pub(super) fn job_of_rollout(text: &str) -> JobSummary {
+    let rule = saltern_model::automation::AutomationId("rollout/20261123000630290107".into());
+    JobSummary { cause: Some(saltern_wire::event::Cause::of(rule)), ..job_summary(text) }
+}
+
+fn job_list(jobs: Vec<JobSummary>) -> Markup {
+    let page = JobPage { jobs, next: None, omits_scheduled: false };
+    jobs::list_body(&viewer("alice"), &page, &Operations::default(), &Default::default(), NOW)
 }
 
 fn job_view(text: &str) -> JobView {
@@ -318,7 +318,7 @@ fn reactor_views(text: &str) -> (AutomationView, ReactionRecord, EventReport) {
         "status": {"lag_events": 0, "lag_ms": 0, "phase": {"name": text, "since": 0, "values": {}}},
     });
     let report = serde_json::json!({
-        "event": {"tag": text, "revision": 7, "time": 0, "data": text, "origin": {"user": text}},
+        "event": {"tag": text, "log_index": 7, "time": 0, "data": text, "origin": {"user": text}},
         "rules": [{"rule": text, "verdict": "reacted", "reason": text, "record": record}],
     });
 
@@ -378,7 +378,7 @@ fn orchestration_view(text: &str) -> OrchestrationView {
 }
 
 /// Returns a rollout with `text` in every field that comes from outside.
-fn rollout_view(text: &str) -> RolloutView {
+pub(super) fn rollout_view(text: &str) -> RolloutView {
     let jid = "20261123000630290107";
     let minion = serde_json::json!({
         "minion": "web-1", "state": "failed", "failed": true, "jid": jid, "detail": text,
@@ -422,7 +422,7 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
 
     let (rule, reaction, event) = reactor_views(text);
     let job = job_view(text);
-    let job_list = JobPage { jobs: vec![job_summary(text)], next: None, omits_scheduled: false };
+    let listed_jobs = vec![job_summary(text), job_of_rollout(text)];
 
     let orchestration = orchestration_view(text);
     let orchestration_list =
@@ -435,7 +435,7 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
     let mut bodies = vec![
         ("keys", key_list(&user, &keys)),
         ("key", keys::confirm_body(&user, Decision::Accept, &selected_keys, request_id)),
-        ("jobs", jobs::list_body(&user, &job_list, &Default::default(), NOW)),
+        ("jobs", job_list(listed_jobs)),
         ("job", jobs::show_body(&user, &job, None, &Default::default(), NOW)),
         ("result", jobs::result_body(&job, &minion("web-1"), &job_history(text))),
         ("mine", mine::body(&Default::default(), Some(&mine_entries))),
@@ -449,15 +449,18 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
         ("event", reactor::event_body(&user, &event, &|| request_id, NOW)),
         ("orchestrations", orchestrations::list_body(&orchestration_list, false, NOW)),
         ("orchestration", orchestrations::show_body(&user, &orchestration, &BTreeSet::new(), NOW)),
-        ("rollouts", rollouts::list_body(std::slice::from_ref(&rollout.summary), NOW)),
-        ("rollout", rollouts::show_body(&user, &rollout, NOW)),
+        ("rollouts", rollouts::list_body(std::slice::from_ref(&rollout.summary), |_| None, NOW)),
+        ("rollout", rollouts::show_body(&user, &rollout, Ok(&action_tests::plan(text)), NOW)),
+        ("masters", masters::body(&cluster_status(text), &[])),
+        ("settings", settings::body(&Settings { state_top: text.into(), ..Settings::default() })),
         ("drills", drills::list_body(&[report_summary(text)])),
         ("drill", drills::show_body(&report(text))),
         ("error", error_body(&ApiError::new(ApiErrorCode::Invalid, text))),
         ("login", sign_in_body(text)),
     ];
-    bodies.extend(host_tests::bodies(text, &event.event, &mine_entries));
+    bodies.extend(minion_tests::bodies(text, &event.event, &mine_entries));
     bodies.extend(machines::tests::bodies(text));
+    bodies.extend(revision::tests::bodies(text));
     bodies
 }
 
@@ -478,7 +481,7 @@ fn pages(text: &str) -> Vec<(&'static str, String)> {
     let user = viewer(text);
     let others = [OtherMaster { name: text.to_owned(), address: Address::new("10.0.0.2", 4511) }];
     let freshness =
-        Freshness { master: text.to_owned(), as_of: NOW, revision: 1, stale_ms: Some(5) };
+        Freshness { master: text.to_owned(), as_of: NOW, log_index: 1, stale_ms: Some(5) };
 
     let mut pages = Vec::new();
     for (name, body) in bodies(text).into_iter().chain(action_tests::bodies(text)) {
@@ -493,15 +496,17 @@ fn pages(text: &str) -> Vec<(&'static str, String)> {
 fn pages_that_show_connections_say_how_many_masters_reported() {
     let pages = pages("x");
 
-    for name in ["home", "hosts", "host", "job"] {
+    for name in ["home", "masters", "minions", "minion", "job"] {
         let (_, page) = pages.iter().find(|(page, _)| *page == name).expect("a page");
         assert!(page.contains("incomplete: 1 of 2 masters reported"), "{name}: {page}");
     }
 }
 
-/// Returns a text of the same length and with the same line breaks, but only with letters.
+/// Returns a text of the same length and with the same line breaks and backticks, but otherwise
+/// only with letters. Those two may change how a text is shown, because messages quote commands.
 fn harmless(text: &str) -> String {
-    text.chars().map(|character| if character == '\n' { character } else { 'x' }).collect()
+    let is_kept = |character| matches!(character, '\n' | '`');
+    text.chars().map(|character| if is_kept(character) { character } else { 'x' }).collect()
 }
 
 /// Asserts that every page shows `text`, and that `text` changes neither its structure nor the
@@ -543,6 +548,7 @@ fn known_injections_stay_text() {
         "{{7*7}}${7*7}<%= 7 %>",
         "\u{202E}gpj.exe\u{0000}\u{FEFF}",
         "a\nb\nc",
+        "`<script>` and `</code><b>",
     ] {
         assert_stays_text(text);
     }
@@ -712,8 +718,7 @@ fn a_job_with_failures_is_not_shown_as_done() {
     let list = |state, failed| {
         let mut job = JobSummary { state, returned: 2, failed, ..job_summary("x") };
         job.update_outcome();
-        let page = JobPage { jobs: vec![job], next: None, omits_scheduled: false };
-        jobs::list_body(&viewer("alice"), &page, &Default::default(), NOW).into_string()
+        job_list(vec![job]).into_string()
     };
 
     let failed = list(JobState::Done, 2);
@@ -722,4 +727,56 @@ fn a_job_with_failures_is_not_shown_as_done() {
     assert!(open.contains("1 failed") && open.contains("state busy"), "{open}");
     let succeeded = list(JobState::Done, 0);
     assert!(succeeded.contains("state good") && !succeeded.contains("state bad"), "{succeeded}");
+}
+
+#[test]
+fn an_operation_takes_one_row_and_folds_only_its_successful_jobs() {
+    let job = |function: &str, failed| {
+        let function = function.to_owned();
+        let mut job = JobSummary {
+            function,
+            state: JobState::Done,
+            returned: 2,
+            failed,
+            ..job_of_rollout("x")
+        };
+        job.update_outcome();
+        job
+    };
+
+    let html = job_list(vec![job("a.good", 0), job("a.bad", 1), job("a.good", 0)]).into_string();
+
+    assert_eq!(html.matches("scope=\"row\"").count(), 1, "{html}");
+    let (shown, folded) = html.split_once("<details data-key").expect("a fold");
+    assert!(shown.contains("a.bad") && !shown.contains("a.good"), "{html}");
+    assert_eq!(folded.matches("a.good").count(), 2, "{html}");
+}
+
+#[test]
+fn no_page_shows_the_internal_keywords_of_a_job() {
+    let mut view = job_view("x");
+    view.summary.keywords.insert("__healthy_for__".to_owned(), Value::from(0.0));
+
+    let page = jobs::show_body(&viewer("x"), &view, None, &Default::default(), NOW);
+    for html in [page, job_list(vec![view.summary])].map(Markup::into_string) {
+        assert!(html.contains("x=") && !html.contains("__healthy_for__"), "{html}");
+    }
+}
+
+#[test]
+fn the_page_of_a_rollout_shows_its_changes_and_its_id() {
+    let plan = action_tests::plan("x");
+
+    let html = rollouts::show_body(&viewer("x"), &rollout_view("x"), Ok(&plan), NOW).into_string();
+
+    assert!(html.contains("file.managed /a"), "{html}");
+    assert!(html.contains("<code>20261123000630290107</code>"), "{html}");
+    assert!(!html.contains("saltern apply"), "the plan is already being applied");
+}
+
+#[test]
+fn no_page_shows_a_backtick() {
+    for (name, html) in pages("plain") {
+        assert!(!html.contains('`'), "{name}: {html}");
+    }
 }

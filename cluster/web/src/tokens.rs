@@ -171,7 +171,7 @@ pub async fn revoke(
     let answer = token::revoke(state, operator, id, request_id).await?;
 
     // With `revision`, the next page waits until its master has applied this change.
-    Ok(redirect(&Path::new("/ui/tokens").query("revision", answer.0.revision.0)))
+    Ok(redirect(&Path::new("/ui/tokens").query("log_index", answer.0.log_index.0)))
 }
 
 /// Renders `tokens`, sorted by name.

@@ -1,30 +1,39 @@
 //! The part of the home page that shows what is running now, and the jobs that ended last.
 
-use crate::components::{code, job_path, table, workflow_path};
+use crate::components::{job_path, table, workflow_path};
 use crate::conditions::age;
-use crate::html::Path;
+use crate::job_badge::job_badge;
+use crate::jobs;
 use crate::layout::Freshness;
-use crate::{jobs, orchestrations, rollouts};
+use crate::notices::prose;
+use crate::operations::{OperationRow, Operations, jobs_beneath};
+use crate::orchestrations;
+use crate::titles::{job_title, rollout_name};
 use axum::Extension;
 use axum::extract::State;
 use maud::{Markup, html};
 use saltern_api::http::{HttpError, Operator, Query};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, job, orchestration, rollout};
+use saltern_api_types::operations::{JobEntry, OperationKey, group_jobs};
 use saltern_api_types::query::{JobListQuery, OrchestrationListQuery, RolloutListQuery};
 use saltern_api_types::{JobState, JobSummary};
 use saltern_model::automation::orchestration::OrchestrationSummary;
 use saltern_model::automation::workflow::WorkflowKind;
 use saltern_model::rollout::{RolloutStatus, RolloutSummary};
-use saltern_wire::LogicalTime;
-use saltern_wire::text::{plural, truncate};
+use saltern_wire::text::plural;
+use saltern_wire::{JobId, LogicalTime};
 use std::sync::Arc;
 
 /// The most entries of each kind that are shown. Their own lists have the others.
 const ROWS_MAX: usize = 5;
 
-/// The most characters of a name or a target that a row shows.
-const CELL_CHARS_MAX: usize = 40;
+/// The number of the newest jobs among which the rows are looked for. Some of them are still open,
+/// and one operation can have dozens.
+const JOBS_SEARCHED: usize = 50;
+
+/// The headings of both tables.
+const COLUMNS: [&str; 4] = ["Name", "~Started", "State", "Progress"];
 
 /// The current and the recent work of the cluster, newest first.
 #[derive(Default)]
@@ -39,6 +48,8 @@ pub(super) struct Work {
     pub(super) has_more: bool,
     /// The newest jobs that have ended, without the runs of minions' own schedules.
     pub(super) recent_jobs: Vec<JobSummary>,
+    /// The rows of the rollouts and the orchestrations, and of the operations of the jobs.
+    pub(super) operations: Operations,
 }
 
 impl Work {
@@ -60,19 +71,29 @@ impl Work {
         let query = Query(JobListQuery { limit, active: true, ..JobListQuery::default() });
         let (_, open) = Freshness::split(job::list(state(), caller(), query, fresh()).await?);
 
-        // Some of the newest jobs may still be open, so ask for more than are shown.
-        let limit = Some(4 * ROWS_MAX);
+        let limit = Some(JOBS_SEARCHED);
         let query = JobListQuery { limit, scheduled: Some(false), ..JobListQuery::default() };
         let answer = job::list(state(), caller(), Query(query), fresh()).await?;
         let (_, newest) = Freshness::split(answer);
-        let ended = newest.jobs.into_iter().filter(|job| job.state == JobState::Done);
+        let recent_jobs = jobs_of_first_rows(newest.jobs);
+
+        let mut operations = Operations::default();
+        for rollout in &rollouts {
+            operations.add_rollout(api, rollout);
+        }
+        for summary in &orchestrations.orchestrations {
+            operations.add_orchestration(summary);
+        }
+        operations.add_for(api, operator, &open.jobs).await;
+        operations.add_for(api, operator, &recent_jobs).await;
 
         Ok(Self {
             rollouts,
             has_more: open.next.is_some() || orchestrations.next.is_some(),
             orchestrations: orchestrations.orchestrations,
             open_jobs: open.jobs,
-            recent_jobs: ended.take(ROWS_MAX).collect(),
+            recent_jobs,
+            operations,
         })
     }
 
@@ -82,21 +103,25 @@ impl Work {
 
         for rollout in &self.rollouts {
             let path = workflow_path(WorkflowKind::Rollout, rollout.id);
-            let link = html! { "Rollout " a href=(path) { (rollout.id) } };
+            let link = match self.operations.get(rollout.id) {
+                Some(operation) => operation.link(),
+                None => html! { a href=(path) { (rollout_name(rollout, None)) } },
+            };
             let id = rollout.id.to_string();
             if rollout.needs_unfreezing() {
-                let hosts = plural(rollout.frozen, "host");
-                warnings.push((id, html! { (link) " has ended, and keeps " (hosts) " frozen." }));
+                let frozen = plural(rollout.frozen, "minion");
+                warnings.push((id, html! { (link) " has ended, and keeps " (frozen) " frozen." }));
             } else if rollout.status == RolloutStatus::AwaitingApproval {
                 warnings.push((id, html! { (link) " is waiting for approval." }));
             }
         }
 
-        for summary in self.orchestrations.iter().filter(|summary| summary.blocked.is_some()) {
+        for summary in &self.orchestrations {
+            let Some(reason) = &summary.blocked else { continue };
             let path = workflow_path(WorkflowKind::Orchestration, summary.jid);
-            let link = html! { a href=(path) { (summary.jid) } };
+            let link = html! { a href=(path) { (orchestrations::title(summary)) } };
             let id = summary.jid.to_string();
-            warnings.push((id, html! { "Orchestration " (link) " is blocked." }));
+            warnings.push((id, html! { (link) " is blocked: " (prose(reason)) }));
         }
         warnings
     }
@@ -125,23 +150,25 @@ impl Work {
 
     fn running(&self, now: LogicalTime) -> Markup {
         let rollouts = self.rollouts.iter().filter(|rollout| rollout.ended.is_none());
-        let mut rows = Vec::new();
+        let mut ids: Vec<JobId> = rollouts.take(ROWS_MAX).map(|rollout| rollout.id).collect();
+        ids.extend(self.orchestrations.iter().map(|summary| summary.jid));
 
-        for rollout in rollouts.take(ROWS_MAX) {
-            let path = workflow_path(WorkflowKind::Rollout, rollout.id);
-            let subject = subject(&path, "Rollout", &rollout.target);
-            let progress = rollouts::progress_bar(rollout);
-            let status = rollouts::status_badge(rollout);
-            rows.push(row(subject, age(rollout.started, now), status, progress));
+        // An operation is listed even while none of its jobs is open.
+        let mut rows = Vec::new();
+        for &id in &ids {
+            let Some(operation) = self.operations.get(id) else { continue };
+            let own = self.open_jobs.iter().filter(|job| operation_id(job) == Some(id));
+            rows.push(operation_rows(operation, &own.collect::<Vec<_>>(), now));
         }
-        for summary in &self.orchestrations {
-            let path = workflow_path(WorkflowKind::Orchestration, summary.jid);
-            let subject = subject(&path, "Orchestration", &summary.name_text());
-            let progress = orchestrations::progress_bar(summary);
-            let status = orchestrations::status_badges(summary);
-            rows.push(row(subject, age(summary.started, now), status, progress));
+        for entry in group_jobs(&self.open_jobs) {
+            let is_listed = match &entry {
+                JobEntry::Job(_) => false,
+                JobEntry::Operation(group) => group.id.is_some_and(|id| ids.contains(&id)),
+            };
+            if !is_listed {
+                rows.push(self.entry_rows(&entry, now));
+            }
         }
-        rows.extend(self.open_jobs.iter().map(|job| job_row(job, now)));
 
         if rows.is_empty() {
             return html! { p class="empty" { "Nothing is running." } };
@@ -151,8 +178,7 @@ impl Work {
         } else {
             "Rollouts, orchestrations and jobs"
         };
-        let columns = ["Name", "~Started", "State", "Progress"];
-        table(caption, &columns, html! { @for row in rows { (row) } })
+        table(caption, &COLUMNS, html! { @for row in rows { (row) } })
     }
 
     fn recent(&self, now: LogicalTime) -> Markup {
@@ -160,32 +186,58 @@ impl Work {
             return html! { p class="empty" { "No job has ended recently." } };
         }
 
-        let rows = html! { @for job in &self.recent_jobs { (job_row(job, now)) } };
-        table(
-            "Jobs that have ended, newest first",
-            &["Job", "~Started", "Outcome", "Returned"],
-            rows,
-        )
+        let entries = group_jobs(&self.recent_jobs);
+        let rows = html! { @for entry in &entries { (self.entry_rows(entry, now)) } };
+        table("Jobs that have ended, newest first", &COLUMNS, rows)
+    }
+
+    fn entry_rows(&self, entry: &JobEntry<'_>, now: LogicalTime) -> Markup {
+        match entry {
+            JobEntry::Job(job) => {
+                let name = html! { a href=(job_path(job.jid)) { (job_title(job)) } };
+                row(&name, &age(job.opened, now), &job_badge(job), &jobs::progress_bar(job))
+            }
+            JobEntry::Operation(group) => {
+                operation_rows(&self.operations.row_of(group), &group.jobs, now)
+            }
+        }
     }
 }
 
-fn job_row(job: &JobSummary, now: LogicalTime) -> Markup {
-    let subject = subject(&job_path(job.jid), &job.function, &job.target.expression);
-    row(subject, age(job.opened, now), jobs::job_badge(job), jobs::progress_bar(job))
+/// Returns those of the `newest` jobs that have ended and that make up the first [`ROWS_MAX`] rows.
+fn jobs_of_first_rows(mut newest: Vec<JobSummary>) -> Vec<JobSummary> {
+    newest.retain(|job| job.state == JobState::Done);
+
+    let mut shown = Vec::new();
+    for entry in group_jobs(&newest).into_iter().take(ROWS_MAX) {
+        match entry {
+            JobEntry::Job(job) => shown.push(job.clone()),
+            JobEntry::Operation(group) => shown.extend(group.jobs.into_iter().cloned()),
+        }
+    }
+    shown
 }
 
-/// Renders `name` as a link to `path`, followed by what the work is aimed at.
-fn subject(path: &Path, name: &str, target: &str) -> Markup {
+/// Returns the id of the operation that has opened `job`, if that operation has an id.
+fn operation_id(job: &JobSummary) -> Option<JobId> {
+    match OperationKey::of(job)? {
+        OperationKey::Driven(_, id) => Some(id),
+        OperationKey::Adoption { .. } => None,
+    }
+}
+
+fn operation_rows(operation: &OperationRow, jobs: &[&JobSummary], now: LogicalTime) -> Markup {
+    let started = age(operation.started, now);
     html! {
-        a href=(path) { (truncate(name, CELL_CHARS_MAX)) } " "
-        span class="soft" { (code(truncate(target, CELL_CHARS_MAX))) }
+        (row(&operation.link(), &started, &operation.status, &operation.progress))
+        (jobs_beneath(jobs, COLUMNS.len(), now))
     }
 }
 
-fn row(subject: Markup, started: Markup, status: Markup, progress: Markup) -> Markup {
+fn row(name: &Markup, started: &Markup, status: &Markup, progress: &Markup) -> Markup {
     html! {
         tr {
-            th scope="row" { (subject) }
+            th scope="row" { (name) }
             td class="wide soft" { (started) }
             td { (status) }
             td class="nowrap" { (progress) }

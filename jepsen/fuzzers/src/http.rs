@@ -15,7 +15,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use saltern_api::http::{Caller, origin, serve};
 use saltern_api::routes::{Api, openapi_document};
 use saltern_api::server;
-use saltern_api_types::endpoints::{DownloadFile, DownloadSnapshot, Endpoint, ShowOpenApi};
+use saltern_api_types::endpoints::{DownloadBackup, DownloadFile, Endpoint, ShowOpenApi};
 use saltern_identity::Providers;
 use saltern_members::bootstrap;
 use saltern_salt_api::NativeApi;
@@ -29,7 +29,7 @@ use tower::ServiceExt;
 
 /// The routes that are never requested. The first has a constant response. The others stream from a
 /// thread for disk work, which this master lacks. `reads.rs` writes a backup without its route.
-const SKIPPED_ROUTES: [&str; 3] = [ShowOpenApi::PATH, DownloadSnapshot::PATH, DownloadFile::PATH];
+const SKIPPED_ROUTES: [&str; 3] = [ShowOpenApi::PATH, DownloadBackup::PATH, DownloadFile::PATH];
 
 /// The time after which a request is given up. It exceeds the API's own deadline.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(35);

@@ -30,11 +30,11 @@ WORKAROUNDS = {
         ),
         (
             "Replaces `LocalClient` with [Saltern's](../how-to/python-client.md), and reads events "
-            "from `saltern event watch`.",
+            "from `saltern event follow`.",
             "Salt's client and its event bus need Salt's sockets.",
         ),
         (
-            "Deletes a minion's record of owed reactions after each test.",
+            "Deletes a minion's record of owed states after each test.",
             "The tests share a minion, and each expects a host without a history.",
         ),
         (
@@ -88,7 +88,7 @@ WORKAROUNDS = {
     "Installations": [
         (
             "Removes the engines, log handlers and returner of Salt's test suite before "
-            "`saltern import` and `salt-ssh` read the configuration.",
+            "`saltern migrate import` and `salt-ssh` read the configuration.",
             "They only connect Salt's daemons to pytest.",
         ),
         (
@@ -97,7 +97,8 @@ WORKAROUNDS = {
             "They are Python modules, and these tests compare the built-in functions.",
         ),
         (
-            "Sets `salt_master_id`, and runs `saltern gateway init` for the wheel functions.",
+            "Sets `salt_master_id`, and runs `saltern cluster gateway init` for the wheel "
+            "functions.",
             "The tests look for the master's id in results, and for its RSA key.",
         ),
         (

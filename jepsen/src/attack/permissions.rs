@@ -16,7 +16,7 @@ use crate::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use anyhow::{Context, ensure};
 use saltern_api_types::SubmitJobRequest;
 use saltern_api_types::endpoints::{
-    ALL, BeginDeviceLogin, CallRunner, DownloadSnapshot, Endpoint, GiveUpMinions, JoinCluster,
+    ALL, BeginDeviceLogin, CallRunner, DownloadBackup, Endpoint, GiveUpMinions, JoinCluster,
     ListAudit, ListLoginMethods, ListSecrets, ListTokens, MONITORING, Method, PollDeviceLogin,
     ShowAccess, ShowOpenApi, StartMachineOperation, SubmitJob,
 };
@@ -88,8 +88,8 @@ const PRIVILEGED_ROUTES: [&str; 12] = [
     "/ui/tokens/{id}/revoke",
     "/ui/secrets",
     "/ui/freezes/restore/lift",
-    "/ui/commands/{name}/delete",
-    DownloadSnapshot::PATH,
+    "/ui/saved-jobs/{name}/delete",
+    DownloadBackup::PATH,
     ListTokens::PATH,
     ListAudit::PATH,
     "/ui/keys/decide",

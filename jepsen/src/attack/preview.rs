@@ -178,7 +178,7 @@ impl PreviewAttack<'_> {
 
         let has_pillar = files.iter().any(|(path, _)| path.starts_with("pillar/"));
         let trees = if has_pillar { "--pillar-dir pillar" } else { "--states-dir salt" };
-        let line = format!("saltern preview ./branch {trees} -o json");
+        let line = format!("saltern plan --branch ./branch {trees} -o json");
         let admin = describe_output(&self.shell(&line)?);
         let viewer = describe_output(&self.shell(&format!("{line} --token-file viewer.token"))?);
 

@@ -65,11 +65,11 @@ fn import(slapd: &Slapd, dir: &Path) -> anyhow::Result<String> {
     fs::write(dir.join("salt/master"), format!("auth.ldap.uri: {}{SALT_MASTER}", slapd.ldaps_url))?;
 
     let mut command = Command::new(Binaries::find()?.cli);
-    let output =
-        command.args(["import", "salt", "--output-dir", "new"]).current_dir(dir).output()?;
+    command.args(["migrate", "import", "salt", "--output-dir", "new"]);
+    let output = command.current_dir(dir).output()?;
     let expected =
         ["web%:G@kernel:Linux:grains.items", "about 2 unsupported keys", "service `login`"];
-    println!("{}", check_command_output("saltern import", &output, 1, &expected)?);
+    println!("{}", check_command_output("saltern migrate import", &output, 1, &expected)?);
 
     let mut config = from_yaml(&fs::read_to_string(dir.join("new/master.yaml"))?)?;
     let ldap = config.get_mut("auth_ldap").context("the directory was not imported")?;
@@ -95,7 +95,8 @@ fn check_rule_commands(fixture: &Fixture) -> anyhow::Result<()> {
     let refusal = ["unknown field", "see the reference of access rules"];
     shell.check_output("saltern access push <(echo 'rule: []')", 66, &refusal)?;
 
-    let line = "saltern access push <(echo 'rules: [{provider: pam, users: [a%], role: viewer}]')";
+    let line =
+        "saltern access push -y <(echo 'rules: [{provider: pam, users: [a%], role: viewer}]')";
     shell.check_output(line, 64, &["'a%' is Salt's way to name a group; list 'a' under"])?;
     let line = "saltern token create a --role operator --function '.*' --target '*'";
     shell.check_output(line, 64, &["the permission '.*' matches no function"])?;
@@ -149,7 +150,7 @@ fn check_permissions(fixture: &Fixture) -> anyhow::Result<()> {
         ("salt minion-2 cmd.run 'echo allowed'", 77),
         ("salt minion-1 cmd.run id", 77),
         ("salt minion-1 grains.items", 77),
-        ("saltern access push $LAB/access.yaml", 77),
+        ("saltern access push $LAB/access.yaml --yes", 77),
     ] {
         as_user(fixture, line, code, &[])?;
     }

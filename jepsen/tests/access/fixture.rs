@@ -57,7 +57,7 @@ impl Fixture {
     /// them.
     pub fn push_rules(&self, yaml: &str) -> anyhow::Result<()> {
         std::fs::write(self.dir().join("access.yaml"), yaml)?;
-        self.shell.run("saltern access push $LAB/access.yaml")?;
+        self.shell.run("saltern access push $LAB/access.yaml --yes")?;
         self.catch_up()
     }
 

@@ -83,7 +83,7 @@ async fn local_users_have_the_permissions_of_their_current_groups() -> anyhow::R
     check(NAMESAKE, "key list", 77, "uid 64304 is not allowed")?;
 
     // Only the first of all these requests has written a user's record.
-    let audit = fixture.shell.run("saltern audit -o json")?;
+    let audit = fixture.shell.run("saltern audit -o json --limit 100")?;
     ensure!(audit.matches("login.start").count() == 1, "{audit}");
 
     // A change of groups ends an open stream, although the user makes no further request.

@@ -235,7 +235,7 @@ async fn viewers_and_admins_are_limited_in_how_often_they_sign_in() -> anyhow::R
         let token = fixture.create_token(&format!("{role} --role {role}"))?;
         let body = json!({ "provider": "token", "user": role, "password": token });
         let responses = fixture.shell.run(&format!(
-            "curl -qs --unix-socket {} --json '{body}' 'http://master/v1/login?revision=[1-500]'",
+            "curl -qs --unix-socket {} --json '{body}' 'http://master/v1/login?log_index=[1-500]'",
             socket.display()
         ))?;
 

@@ -22,7 +22,7 @@ root can use the Unix socket without a token:
 
 ```console
 $ curl --silent --unix-socket /run/saltern/master.sock http://localhost/v1/whoami
-{"revision":3,"as_of":1798281367094562,"master":"m1","value":{"name":"root","role":"admin"}}
+{"log_index":3,"as_of":1798281367094562,"master":"m1","value":{"name":"root","role":"admin"}}
 ```
 "#;
 

@@ -327,8 +327,8 @@ fn every_command_and_argument_has_a_description() {
     assert!(missing.is_empty(), "add doc comments for {missing:#?}");
 }
 
-/// `saltern man` writes the other manual pages. These are committed instead, so that the daemons do
-/// not have to link the renderer.
+/// `saltern generate man` writes the other manual pages. These are committed instead, so that the
+/// daemons do not have to link the renderer.
 #[test]
 fn the_manual_pages_of_the_daemons_are_up_to_date() {
     for command in daemons() {

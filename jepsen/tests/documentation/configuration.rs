@@ -40,7 +40,8 @@ A variable has the key's name in upper case, as in `SALTERN_MINION_LOG_LEVEL=deb
 variable counts as unset. Keys whose type is a list or a mapping can only be set in a file.
 
 An unknown key is an error that names the file and the line. If it is a key of Salt, the message
-says [what becomes of it](salt-configuration.md). `saltern import` converts a whole configuration.
+says [what becomes of it](salt-configuration.md). `saltern migrate import` converts a whole
+configuration.
 
 ## When a change takes effect
 

@@ -25,14 +25,14 @@ const EMITTERS: [&str; 13] = [
 
 const INTRODUCTION: &str = r#"
 The masters publish an event when something happens in the cluster. You can follow the events with
-[`saltern event watch`](commands/saltern/event.md), with `salt-run state.event`, or with
+[`saltern event follow`](commands/saltern/event.md), with `salt-run state.event`, or with
 [`GET /v1/events`](api.md#get-v1events). This example waits for a new minion to submit its key:
 
 ```console
-$ saltern event watch --tag salt/auth --count 1 -o json
+$ saltern event follow --tag salt/auth --count 1 -o json
 {
     "tag": "salt/auth",
-    "revision": 7,
+    "log_index": 7,
     "position": 0,
     "time": 1798281368311276,
     "data": {
@@ -57,9 +57,9 @@ both, so a sender cannot forge them.
 
 An event has one of two sources:
 
-- **The Raft log.** Every master sends these events in the same order. `revision` is the log index,
+- **The Raft log.** Every master sends these events in the same order. `log_index` is the entry,
   and `position` counts the events of that log entry. Together they are the id of the event, such as
-  `7.0`. Pass an id to `--from` to resume after that event, on any master. The cluster
+  `7.0`. Pass an id to `--after` to resume after that event, on any master. The cluster
   [keeps these events](../how-to/events.md#keep-events-for-longer) for a day.
 - **The master** that you are connected to. These events are not stored, so you miss those that
   happen while you are disconnected.

@@ -36,13 +36,13 @@ Some commands give the codes 1 and 2 a more specific meaning, which their
 [pages](commands/saltern/index.md) explain. For example, `saltern drill run` exits with 2 if a
 guardrail stopped the drill.
 
-`saltern preview` exits with 1 if the branch does not render, and with 3 if its effect on a minion
-is unknown or uncertain. Changes alone give 0, unless you pass `--fail-on-change`.
+`saltern plan --branch` exits with 1 if the branch does not render, and with 3 if its effect on a
+minion is unknown or uncertain. Changes alone give 0, unless you pass `--fail-on-change`.
 
 A command that is interrupted by a signal exits with 128 plus the number of the signal: 129 for
 SIGHUP, 130 for Ctrl-C and 143 for SIGTERM. Commands that run until you stop them, such as
-`saltern event watch`, exit with 0 instead. The code 141 means that the program that was reading the
-output has closed the pipe.
+`saltern event follow`, exit with 0 instead. The code 141 means that the program that was reading
+the output has closed the pipe.
 ";
 
 const MASTER_NOTES: &str = "\

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 const INTRODUCTION: &str = "\
 This page says what becomes of every key in the configuration of a Salt 3008 master or minion.
-[`saltern import`](../how-to/migrate-from-salt.md) applies these rules to your files.
+[`saltern migrate import`](../how-to/migrate-from-salt.md) applies these rules to your files.
 
 - A **converted** key keeps its effect. If Saltern refuses its value, the import reports the key as
   unsupported, with the reason.

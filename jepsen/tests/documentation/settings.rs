@@ -14,11 +14,11 @@ requires the admin role.
 
 ```console
 $ saltern config get job_ttl_ms
-job_ttl_ms:
-    60000
+NAME        VALUE
+job_ttl_ms  60000
 $ saltern config set job_ttl_ms 120000
-job_ttl_ms:
-    120000
+NAME        VALUE
+job_ttl_ms  120000
 ```
 
 `saltern config get` without a name shows all settings. A few settings are also keys of

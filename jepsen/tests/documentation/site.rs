@@ -12,8 +12,7 @@ const DECISIONS_INTRODUCTION: &str = "\
 # Design decisions
 
 These architecture decision records (ADRs) explain why Saltern is built as it is. They are written
-for developers, and each one describes the code at the time of its decision. You do not need them to
-operate a cluster.
+for developers, and are not a part of the site for operators.
 
 ";
 
@@ -58,16 +57,28 @@ fn every_page_is_in_the_table_of_contents() {
 #[test]
 fn the_index_of_design_decisions_is_up_to_date() {
     let mut index = DECISIONS_INTRODUCTION.to_owned();
-    for page in pages() {
-        let Some(file) = page.strip_prefix("adr/").filter(|file| *file != "index.md") else {
-            continue;
-        };
-        let text = fs::read_to_string(docs_dir().join(&page)).expect("a page");
-        let title = text.lines().next().unwrap_or_default().trim_start_matches("# ");
-        let _ = writeln!(index, "- [{title}]({file})");
+    for path in files_below(&docs_dir().join("../adr")) {
+        let file = path.file_name().expect("a name").display().to_string();
+        if file != "README.md" {
+            let text = fs::read_to_string(&path).expect("a page");
+            let title = text.lines().next().unwrap_or_default().trim_start_matches("# ");
+            let _ = writeln!(index, "- [{title}]({file})");
+        }
     }
 
-    assert_up_to_date("adr/index.md", &index);
+    assert_up_to_date("../adr/README.md", &index);
+}
+
+#[test]
+fn the_site_names_no_design_record() {
+    let mention = Regex::new(r"\bADR \d|\badr/").expect("a valid expression");
+
+    let mut pages = pages();
+    pages.retain(|page| {
+        mention.is_match(&fs::read_to_string(docs_dir().join(page)).expect("a page"))
+    });
+
+    assert!(pages.is_empty(), "operators do not need the ADRs that {pages:?} name");
 }
 
 /// Messages, alerts and sample files send the reader to pages such as `runbook/disk-full.md`.

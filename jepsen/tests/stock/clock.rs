@@ -16,7 +16,7 @@ async fn a_stock_minion_runs_jobs_during_a_jump_and_after_a_restore() -> anyhow:
 
     // With the recommended `recon_max`, the minion reconnects within 2 s instead of 11 s.
     let _minion = fleet.add_minion("web", Release::V3008, json!({"recon_max": 1000})).await?;
-    fleet.shell.run("saltern snapshot save $LAB/backup.archive")?;
+    fleet.shell.run("saltern backup save $LAB/backup.archive")?;
 
     // The minion's own clock stays right, and its events still count.
     fleet.real.kill_master(0)?;

@@ -1,4 +1,5 @@
-//! Tests of `saltern gateway` and `saltern import --role keys`. They need no running Salt.
+//! Tests of `saltern cluster gateway` and `saltern migrate import --role keys`. They need no
+//! running Salt.
 
 use crate::fleet::StockFleet;
 use anyhow::ensure;
@@ -26,7 +27,7 @@ const CREATE_SALT_DIR: &str = r#"
     done
     echo 'not a key' > minions/.key_cache"#;
 
-const IMPORT: &str = "saltern import $LAB/salt --role keys";
+const IMPORT: &str = "saltern migrate import $LAB/salt --role keys";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_import_takes_over_salts_keys_and_names_what_it_leaves_out() -> anyhow::Result<()> {
@@ -55,32 +56,41 @@ async fn only_an_explicit_replacement_changes_the_generated_key() -> anyhow::Res
     let cluster = RealCluster::start(1, 0).await?;
     let shell = crate::shell::Shell::of(&cluster)?;
     let key = || -> anyhow::Result<Value> {
-        Ok(shell.run("saltern gateway status -o json")?.parse::<Value>()?["key"].take())
+        Ok(shell.run("saltern cluster gateway status -o json")?.parse::<Value>()?["key"].take())
     };
 
-    shell.check_output("saltern gateway status", 0, &["no key yet", "salt_gateway is false"])?;
-    shell.check_output("saltern gateway rotate", 1, &["the gateway has no key"])?;
-    shell.check_output("saltern gateway minion-config", 1, &["the gateway has no key"])?;
+    shell.check_output(
+        "saltern cluster gateway status",
+        0,
+        &["no key yet", "salt_gateway is false"],
+    )?;
+    shell.check_output("saltern cluster gateway rotate", 2, &["the gateway has no key"])?;
+    shell.check_output("saltern cluster gateway minion-config", 2, &["the gateway has no key"])?;
 
-    shell.check_output("saltern gateway init", 0, &["Generated"])?;
+    shell.check_output("saltern cluster gateway init", 0, &["Generated"])?;
     let first = key()?;
-    shell.check_output("saltern gateway minion-config", 1, &["no master serves stock minions"])?;
-    shell.check_output("saltern gateway init", 0, &["Kept"])?;
-    shell.check_output("saltern gateway init --replace", 64, &["pass --yes"])?;
+    shell.check_output(
+        "saltern cluster gateway minion-config",
+        2,
+        &["no master serves stock minions"],
+    )?;
+    shell.check_output("saltern cluster gateway init", 0, &["Kept"])?;
+    shell.check_output("saltern cluster gateway init --replace", 64, &["pass --yes"])?;
     assert_eq!(key()?, first);
 
-    shell.run("saltern gateway rotate")?;
+    shell.run("saltern cluster gateway rotate")?;
     assert_eq!(key()?["master_finger"], first["master_finger"]);
     assert_ne!(key()?["rotated"], first["rotated"]);
 
     // A retry does not replace the key a second time.
-    let replace = format!("saltern gateway init --replace --yes --request-id {}", "07".repeat(16));
+    let replace =
+        format!("saltern cluster gateway init --replace --yes --request-id {}", "07".repeat(16));
     assert_eq!(shell.run(&replace)?, shell.run(&replace)?);
     assert_ne!(key()?["master_finger"], first["master_finger"]);
     shell.check_output("saltern audit", 0, &["gateway.key", "gateway.rotate"])?;
 
     shell.check_output(
-        "saltern gateway minion-config --master a:1 --master '[::1]:2' --failover",
+        "saltern cluster gateway minion-config --master a:1 --master '[::1]:2' --failover",
         0,
         &[r#"master: ["a:1","[::1]:2"]"#, "ipv6: true", "master_alive_interval: 5"],
     )?;
@@ -107,9 +117,13 @@ fn refusals_and_dry_runs_change_nothing(fleet: &StockFleet) -> anyhow::Result<()
     configure_salt(fleet, "transport: zeromq")?;
     shell.check_output(&format!("{IMPORT} --output-dir x"), 64, &["remove --output-dir"])?;
     let not_a_directory = "this is a file; name Salt's configuration directory, such as /etc/salt";
-    shell.check_output("saltern import $LAB/salt/master.d/test.conf", 66, &[not_a_directory])?;
+    shell.check_output(
+        "saltern migrate import $LAB/salt/master.d/test.conf",
+        66,
+        &[not_a_directory],
+    )?;
     shell.check_output(&format!("{IMPORT} --dry-run"), 0, &["TO IMPORT", "300"])?;
-    shell.check_output("saltern gateway status", 0, &["no key yet", "0 of 0 connected"])?;
+    shell.check_output("saltern cluster gateway status", 0, &["no key yet", "0 of 0 connected"])?;
     Ok(())
 }
 
@@ -124,8 +138,8 @@ fn only_admins_change_the_gateway(fleet: &StockFleet) -> anyhow::Result<()> {
         cluster.ca_fingerprint
     );
 
-    shell.run(&format!("{login} saltern gateway status"))?;
-    for command in ["saltern gateway init", "saltern gateway rotate", IMPORT] {
+    shell.run(&format!("{login} saltern cluster gateway status"))?;
+    for command in ["saltern cluster gateway init", "saltern cluster gateway rotate", IMPORT] {
         shell.check_output(&format!("{login} {command}"), 77, &["admin"])?;
     }
     Ok(())
@@ -151,10 +165,10 @@ async fn the_masters_key_comes_last_and_a_repetition_changes_nothing(
     )?;
     let counts = "0 of 300 connected, 2 pending, 1 rejected";
     fleet.wait_for_ports(0, true).await?;
-    shell.retry("saltern gateway status | grep listening")?;
-    shell.check_output("saltern gateway status", 0, &[&finger, counts])?;
+    shell.retry("saltern cluster gateway status | grep listening")?;
+    shell.check_output("saltern cluster gateway status", 0, &[&finger, counts])?;
 
-    let config: Value = shell.run("saltern gateway minion-config -o json")?.parse()?;
+    let config: Value = shell.run("saltern cluster gateway minion-config -o json")?.parse()?;
     let address = fleet.request_address(0);
     assert_eq!(config["master"], json!([address.ip()]));
     assert_eq!(config["master_port"], address.port());
@@ -193,7 +207,11 @@ async fn unusable_keys_do_not_stop_the_others(fleet: &StockFleet) -> anyhow::Res
     ];
     println!("{}", shell.check_output(IMPORT, 1, &failures)?);
     assert_eq!(shell.run(list_contested)?, contested);
-    shell.check_output("saltern gateway status", 0, &["303 connected, 0 pending, 1 rejected"])?;
+    shell.check_output(
+        "saltern cluster gateway status",
+        0,
+        &["303 connected, 0 pending, 1 rejected"],
+    )?;
 
     let key = json!({"minion": "a", "state": "accepted", "public_key": ""});
     let request = json!({"keys": vec![key; IMPORT_KEYS_MAX + 1]});
@@ -211,13 +229,13 @@ fn another_gateway_key_needs_force(fleet: &StockFleet) -> anyhow::Result<()> {
          cp salt/pki/master/minions/web-1 shared/minions/db",
     )?;
 
-    let status = shell.run("saltern gateway status")?;
+    let status = shell.run("saltern cluster gateway status")?;
     shell.check_output(IMPORT, 78, &["cluster.pem: the gateway already has another key"])?;
-    assert_eq!(shell.run("saltern gateway status")?, status);
+    assert_eq!(shell.run("saltern cluster gateway status")?, status);
 
     let finger = shell.run(&format!("{IMPORT} --force | grep master_finger"))?;
     ensure!(!status.contains(&finger));
-    shell.check_output("saltern gateway status", 0, &[&finger, "0 of 304 connected"])?;
+    shell.check_output("saltern cluster gateway status", 0, &[&finger, "0 of 304 connected"])?;
     Ok(())
 }
 

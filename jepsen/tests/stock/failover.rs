@@ -107,7 +107,7 @@ impl Scenario {
             }
             Masters::Only(master) => format!("--master {}", fleet.request_address(master)),
         };
-        let command = format!("saltern gateway minion-config -o json {options}");
+        let command = format!("saltern cluster gateway minion-config -o json {options}");
         minion.configure(serde_json::from_str(&fleet.shell.retry(&command)?)?)?;
 
         // Let the minion give up on a sign-in sooner, so that a long outage takes less time.
@@ -190,7 +190,7 @@ impl Scenario {
         let mut client = self.fleet.client();
         client.set_consistent(true);
         let old: GatewayView = client.send(ShowGateway).await?.value;
-        self.fleet.shell.run("saltern gateway rotate")?;
+        self.fleet.shell.run("saltern cluster gateway rotate")?;
         let new: GatewayView = client.send(ShowGateway).await?.value;
         assert_ne!(new.key, old.key);
 

@@ -58,7 +58,7 @@ impl StockFleet {
     /// Starts a cluster with its native minions, and waits until every master serves stock minions.
     pub async fn start_with(options: RealClusterOptions) -> anyhow::Result<Self> {
         let fleet = Self::start_without_key(options).await?;
-        fleet.shell.retry("saltern gateway init")?;
+        fleet.shell.retry("saltern cluster gateway init")?;
         for master in fleet.masters() {
             fleet.wait_for_ports(master, true).await?;
         }

@@ -81,11 +81,11 @@ pub async fn check_rollouts(release: Release) -> anyhow::Result<()> {
     mixed.push("one")?;
     let plan = mixed.plan("", 0)?;
     mixed.check(
-        &format!("! saltern rollout start {plan} --yes --healthy-for 5s"),
+        &format!("! saltern apply {plan} --waves --yes --healthy-for 5s"),
         0,
         &["--soak"],
     )?;
-    let start = format!("touch web/gate; saltern rollout start {plan} --yes --async -o json");
+    let start = format!("touch web/gate; saltern apply {plan} --waves --yes --async -o json");
     let view: Value = serde_json::from_str(&mixed.run(&start)?)?;
     let id = view["id"].as_str().context("the rollout has no id")?;
     mixed.fleet.shell.retry("grep one $LAB/web/runs")?;
@@ -97,7 +97,7 @@ pub async fn check_rollouts(release: Release) -> anyhow::Result<()> {
     // A failure on the stock minion takes both minions back to the states and the pillar of `one`.
     mixed.push("two")?;
     let plan = mixed.plan("", 0)?;
-    let start = format!("touch web/sick-two; timeout 400 saltern rollout start {plan} --yes");
+    let start = format!("touch web/sick-two; timeout 400 saltern apply {plan} --waves --yes");
     mixed.check(&start, 1, &["weaker guarantees: web;"])?;
     mixed.check("saltern rollout list -o json", 0, &["\"rolled_back\""])?;
     assert_eq!(mixed.run("xargs < web/runs")?, "one two one");
@@ -131,7 +131,7 @@ async fn a_refresh_waits_for_the_end_of_a_restores_freeze() -> anyhow::Result<()
     let mut mixed = MixedFleet::start(1, Release::V3008).await?;
     mixed.run("saltern files protect --pillar")?;
     mixed.refresh_during_staged_run("one")?;
-    mixed.run("saltern snapshot save backup.archive")?;
+    mixed.run("saltern backup save backup.archive")?;
 
     restore(&mut mixed.fleet).await?;
     mixed.run("rm web/gate")?;
@@ -214,7 +214,11 @@ impl MixedFleet {
         self.run("echo edited > web/version")?;
 
         self.check(&format!("saltern apply {plan} -t 120"), 0, &["2 unchanged"])?;
-        self.check("saltern drift '*' -t 120", 1, &["intended or drift: file.managed", "-edited"])
+        self.check(
+            "saltern plan --drift '*' -t 120",
+            1,
+            &["intended or drift: file.managed", "-edited"],
+        )
     }
 
     fn the_minions_own_run_does_not_get_the_files_of_a_plan(&self) -> anyhow::Result<()> {
@@ -250,7 +254,7 @@ impl MixedFleet {
             "saltern job list --function state.plan --outcome succeeded -o ndjson | grep drift \
              | grep -oE '[0-9]{20}' | grep -m1 .",
         )?;
-        self.check(&format!("saltern apply {jid} --show"), 0, &["intended or drift", "1 unchanged"])
+        self.check(&format!("saltern plan --show {jid}"), 0, &["intended or drift", "1 unchanged"])
     }
 
     fn what_cannot_be_rolled_out_is_refused(&self) -> anyhow::Result<()> {
@@ -258,7 +262,7 @@ impl MixedFleet {
             ("shared", 0, "cannot run the health checks in shared.test.yaml: web"),
             ("broken", 1, "cannot succeed on minion-1, web"),
         ] {
-            let start = format!("! saltern rollout start {} --dry-run", self.plan(sls, code)?);
+            let start = format!("! saltern apply {} --waves --dry-run", self.plan(sls, code)?);
             self.check(&start, 0, &[reason])?;
         }
         Ok(())

@@ -8,7 +8,7 @@ use crate::shell::check_command_output;
 use anyhow::{Context, bail, ensure};
 use saltern_api_types::endpoints::{
     Call as ApiCall, Endpoint, ListEvents, ListJobs, ListMine, Method, PushAutomations,
-    RunSchedule, SaveCommand, ShowAutomation, ShowCommand, ShowJob, ShowMinion, ShowPillar,
+    RunSchedule, SaveJob, ShowAutomation, ShowJob, ShowMinion, ShowPillar, ShowSavedJob,
     StoreSecret,
 };
 use saltern_api_types::{Answer, JobPage};
@@ -54,7 +54,7 @@ const SETUP: &str = r#"set -e; cd $LAB; mkdir pillar states
     echo 'a: {salt.runner: [name: event.send, tag: {{ pillar.tag }},
         data: {{ pillar.a | json }}]}' > states/announce.sls
     saltern files push states
-    echo the-secret-of-a-webhook | saltern webhook create ci --kind bearer --secret-stdin
+    echo the-secret-of-a-webhook | saltern event webhook create ci --kind bearer --secret-stdin
     saltern token create tool --role admin > admin-token
     saltern token create sender --role operator --event 'poison/*' > token"#;
 
@@ -188,8 +188,8 @@ async fn check_masters(
         }
     }
 
-    fleet.shell.run(&format!("cd $LAB; saltern snapshot save {backup}"))?;
-    fleet.shell.run(&format!("cd $LAB; saltern snapshot verify {backup}"))?;
+    fleet.shell.run(&format!("cd $LAB; saltern backup save {backup}"))?;
+    fleet.shell.run(&format!("cd $LAB; saltern backup verify {backup}"))?;
     fleet.shell.retry("salt minion-1 test.ping").map(drop)
 }
 
@@ -298,7 +298,7 @@ async fn send_as_stock_minion(fleet: &StockFleet, id: &str) -> anyhow::Result<Ve
 }
 
 /// Sends `map` as an event that a rule relays, to a webhook, as a secret, and as the argument of a
-/// saved command and of a job that a real minion returns.
+/// saved job and of a job that a real minion returns.
 async fn send_as_client(
     fleet: &StockFleet,
     number: usize,
@@ -330,11 +330,11 @@ async fn send_as_client(
     let webhook = events(&format!("salt/netapi/hook/ci/{number}"));
     let mut reads = vec![events(&tag), events(&format!("relayed/{tag}")), webhook, job(jid)];
 
-    // The largest map exceeds the size of a saved command.
+    // The largest map exceeds the size of a saved job.
     let saved = json!({"target": {"expression": "*"}, "function": "test.arg", "arguments": [map]});
-    match post_json(fleet, SaveCommand::PATH, json!({"name": name, "job": saved})).await {
-        Ok(()) => reads.push((ShowCommand { name }.path(), String::new())),
-        Err(error) if format!("{error:#}").contains("a saved command may have only") => {}
+    match post_json(fleet, SaveJob::PATH, json!({"name": name, "job": saved})).await {
+        Ok(()) => reads.push((ShowSavedJob { name }.path(), String::new())),
+        Err(error) if format!("{error:#}").contains("a saved job may have only") => {}
         Err(error) => return Err(error),
     }
     Ok(reads)

@@ -6,6 +6,9 @@ use saltern_lab::stock::Release;
 use saltern_wire::job::Progress;
 use serde_json::json;
 
+/// The command that applies the state `mark` without a plan.
+const DEPLOY: &str = "saltern apply web mark --queue 1d --yes -t 120";
+
 /// A script that notes its start and its end in `$1.log`, and in between waits for `$1.open`.
 const GATE: &str = "echo start >> $1.log
 for _ in $(seq 900); do [ -e $1.open ] && break; sleep 0.2; done
@@ -94,13 +97,13 @@ fn check_refusals(fleet: &StockFleet) -> anyhow::Result<()> {
 fn check_freeze_and_deployment(fleet: &StockFleet) -> anyhow::Result<()> {
     let shell = &fleet.shell;
     shell.run("saltern freeze web --reason 'disk swap'")?;
-    for line in ["salt web state.apply mark", "saltern deploy web mark -t 120"] {
+    for line in ["salt web state.apply mark", DEPLOY] {
         shell.check_output(line, 1, &["no state was applied, because this minion is frozen"])?;
     }
     shell.check_output("salt web state.apply mark True", 0, &["would have been executed"])?;
     ensure!(!fleet.dir().join("mark").exists(), "a frozen minion has applied a state");
 
-    shell.run("saltern unfreeze web && saltern deploy web mark -t 120 && rm $LAB/mark").map(drop)
+    shell.run(&format!("saltern unfreeze web && {DEPLOY} && rm $LAB/mark")).map(drop)
 }
 
 fn check_limited_token(fleet: &StockFleet) -> anyhow::Result<()> {
@@ -179,7 +182,7 @@ fn check_pillar_controls(fleet: &StockFleet) -> anyhow::Result<()> {
     // A dry run must not count as a deployment.
     set_pillar("test: true")?;
     shell.retry("salt web test.ping")?;
-    shell.check_output("saltern deploy web mark -t 120", 1, &["only a dry run"])?;
+    shell.check_output(DEPLOY, 1, &["only a dry run"])?;
     ensure!(!fleet.dir().join("mark").exists(), "a minion in test mode has applied a state");
     Ok(())
 }

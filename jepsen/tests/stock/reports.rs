@@ -275,8 +275,8 @@ async fn check_mine(fleet: &StockFleet) -> anyhow::Result<()> {
     )?;
     wait_until_readable(json!({"open": {"web": "hello"}})).await?;
     for master in fleet.masters() {
-        let read = fleet.real.saltern(&[master], &["mine", "get", "-G", "rack:r12", "open"])?;
-        check_command_output("saltern mine get", &read, 0, &["web", "hello"])?;
+        let read = fleet.real.saltern(&[master], &["minion", "mine", "-G", "rack:r12", "open"])?;
+        check_command_output("saltern minion mine", &read, 0, &["web", "hello"])?;
     }
 
     check_pillar_targets(fleet)?;

@@ -14,7 +14,7 @@ async fn after_a_restore_only_jobs_get_the_files_of_the_backup() -> anyhow::Resu
     let mut fleet = StockFleet::start(1).await?;
     let mut minion = fleet.add_minion("web", Release::V3008, json!({})).await?;
     push_version(&fleet, 1)?;
-    fleet.shell.run("saltern snapshot save $LAB/backup.archive")?;
+    fleet.shell.run("saltern backup save $LAB/backup.archive")?;
     push_version(&fleet, 2)?;
     fleet.call("web", "state.apply app")?;
     minion.kill();

@@ -471,7 +471,7 @@ async fn a_test_file_that_was_left_out_keeps_a_stock_plan_from_a_rollout() -> an
         echo "app: {{file.managed: [name: $LAB/out, contents: new]}}" >app.sls
         saltern files update
         saltern plan web app -t 120 >$LAB/plan 2>&1
-        ! saltern rollout start $(grep -oPm1 'saltern apply \K\S+' $LAB/plan) --dry-run 2>&1"#
+        ! saltern apply $(grep -oPm1 'saltern apply \K\S+' $LAB/plan) --waves --dry-run 2>&1"#
     ))?;
 
     ensure!(refusal.contains("cannot run the health checks in app.test.yaml: web"), "{refusal}");

@@ -3,9 +3,9 @@
 use crate::fleet::{Masters, StockFleet, TIMEOUT};
 use anyhow::{Context, ensure};
 use saltern_api_types::endpoints::{
-    Endpoint, ListHosts, PerformDrillStep, ShowClusterStatus, ShowForecast, ShowMinion,
+    Endpoint, ListMinions, PerformDrillStep, ShowClusterStatus, ShowForecast, ShowMinion,
 };
-use saltern_api_types::query::{ForecastQuery, HostQuery};
+use saltern_api_types::query::{ForecastQuery, MinionQuery};
 use saltern_api_types::{ClusterStatus, MinionView};
 use saltern_jepsen::real::RealClusterOptions;
 use saltern_lab::stock::Release;
@@ -45,7 +45,7 @@ async fn open_the_ports(fleet: &StockFleet) -> anyhow::Result<()> {
 
     let address = fleet.publish_address(1);
     let other_program = std::net::TcpListener::bind(address)?;
-    fleet.shell.retry("saltern gateway init")?;
+    fleet.shell.retry("saltern cluster gateway init")?;
     let finding = format!("ERROR  master-2: gateway: closed: cannot use address {address}");
     wait_for_finding(fleet, &finding).await?;
 
@@ -62,18 +62,18 @@ async fn check_the_commands(fleet: &StockFleet) -> anyhow::Result<()> {
 
         let mut client = fleet.client();
         let name = member.name;
-        let query = HostQuery { master: Some(name.clone()), ..HostQuery::default() };
-        let page = client.send(ListHosts.query(&query)).await?.value;
+        let query = MinionQuery { master: Some(name.clone()), ..MinionQuery::default() };
+        let page = client.send(ListMinions.query(&query)).await?.value;
         ensure!(page.matching == 1, "{page:?}");
         let loss = client.send(ShowForecast.query(&ForecastQuery { lose: name })).await?.value;
         ensure!(loss.minions_moved == 0, "{loss:?}");
     }
 
-    let listed = "web: stock (lacks the recommended cache_jobs, sign_pub_messages, state_queue), \
-                  master-1, master-2";
-    shell.check_output("saltern minion list", 0, &[listed, "version salt 3008"])?;
+    let details = "stock (lacks the recommended cache_jobs, sign_pub_messages, state_queue)";
+    let listed = [details, "master-1, master-2", "salt 3008"];
+    shell.check_output("saltern minion list --wide", 0, &listed)?;
     shell.check_output("saltern minion move web", 1, &["cannot be told to move"])?;
-    shell.check_output("saltern key list", 0, &["web (stock)"])?;
+    shell.run("saltern key list | grep '^web  *accepted, stock '")?;
 
     let finger = fleet.call("web", "key.finger")?;
     let finger = finger.as_str().context("the fingerprint is not a string")?;

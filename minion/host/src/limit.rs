@@ -3,8 +3,8 @@
 //!
 //! A module declares its limits as data, beside its functions. They are evaluated before a function
 //! runs, and for states before the first state of the run. A call that reaches a limit goes to
-//! stock Salt if the bridge is enabled, and is refused otherwise. `saltern assess` evaluates the
-//! same limits (ADR 62).
+//! stock Salt if the bridge is enabled, and is refused otherwise. `saltern migrate assess`
+//! evaluates the same limits (ADR 62).
 //!
 //! **Invariant.** A limit depends only on the arguments, the grains, the pillar and the
 //! configuration. It cannot read the host, so it can be evaluated for another minion, and an

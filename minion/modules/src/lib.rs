@@ -364,7 +364,7 @@ pub fn unavailable(function: &str) -> Outcome {
         "state.pause" | "state.resume" | "state.soft_kill" | "state.get_pauses" => {
             " To stop state runs on a host, including one in progress, use `saltern freeze`."
         }
-        "state.event" => " To watch events, use `saltern event watch`.",
+        "state.event" => " To watch events, use `saltern event follow`.",
         "state.orchestrate" => {
             " Run it on the masters with `salt-run`, or send an event that a reactor rule answers."
         }

@@ -1,6 +1,6 @@
 //! Evaluates the [`Limit`]s of the built-in functions. This is the one answer to the question
 //! whether a built-in function can do what a call asks for. Jobs, templates, state runs and
-//! `saltern assess` all use it.
+//! `saltern migrate assess` all use it.
 
 use crate::limit::{Layer, Lookup, Query, Unsupported};
 use crate::{Args, FunctionResult, Host, Invocation, Limit, StateFunction};

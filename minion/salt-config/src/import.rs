@@ -1,5 +1,5 @@
-//! The work of `saltern import` for one program: writes the converted configuration, and reports
-//! what became of each key and what the operator does next.
+//! The work of `saltern migrate import` for one program: writes the converted configuration, and
+//! reports what became of each key and what the operator does next.
 
 use crate::cloud::{self, ConfigError};
 use crate::convert::{Check, Class, Conversion, Finding, convert_minion};

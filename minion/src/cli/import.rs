@@ -1,5 +1,5 @@
-//! The subcommand `import`, which converts the configuration of a Salt minion. `saltern import`
-//! runs it too.
+//! The subcommand `import`, which converts the configuration of a Salt minion.
+//! `saltern migrate import` runs it too.
 
 use super::MinionCliError;
 use crate::config::salt_import;

@@ -123,7 +123,8 @@ enum Command {
     /// each key, and exits with 1 if one is unsupported. It changes nothing in Salt's directory.
     #[command(after_help = "Examples:\n  saltern-minion import\n  saltern-minion import --dry-run")]
     Import(import::ImportArgs),
-    /// Assess or test a state tree (used internally by `saltern assess` and `saltern state test`)
+    /// Assess or test a state tree (used internally by `saltern migrate assess` and
+    /// `saltern files test`)
     #[command(hide = true)]
     Tree(tree::TreeArgs),
     /// Print the fingerprint of this minion's key
@@ -147,7 +148,7 @@ enum Command {
         /// The id under which the minion was installed
         id: MinionId,
     },
-    /// Run one step of an adoption (used internally by `saltern minion adopt`)
+    /// Run one step of an adoption (used internally by `saltern migrate adopt`)
     #[command(hide = true)]
     Adopt {
         /// The step

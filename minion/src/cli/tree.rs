@@ -1,6 +1,6 @@
-//! The hidden subcommand `tree`, which does the work of `saltern assess` and `saltern state test`.
-//! The `saltern` program does not link the state engine, so it runs this subcommand and reads the
-//! one JSON document that is printed.
+//! The hidden subcommand `tree`, which does the work of `saltern migrate assess` and
+//! `saltern files test`. The `saltern` program does not link the state engine, so it runs this
+//! subcommand and reads the one JSON document that is printed.
 
 use super::call::dir;
 use super::{EXIT_USAGE, MinionCliError, SettingsArgs};

@@ -63,13 +63,13 @@ saltern_config_loader::keys! {
             #[key(Text, unset = "The minion prefers no zone.", example = "eu-1")]
             zone: String,
 
-            /// A token from `saltern enrolment token`, which gets this minion's key accepted
+            /// A token from `saltern key enrolment token`, which gets this minion's key accepted
             /// without an operator.
             #[key(Text, unset = "No token is sent.", example = "sle_...")]
             enrolment_token: String,
 
             /// The names of at most seven grains whose values can get this minion's key accepted.
-            /// Operators allow values with `saltern enrolment autosign`.
+            /// Operators allow values with `saltern key enrolment autosign`.
             #[key(TextOrList, default = "[]", example = "[uuid]")]
             autosign_grains: OneOrMany,
 
@@ -402,9 +402,9 @@ saltern_config_loader::keys! {
             state_remember_reactions: bool,
 
             /// Whether a highstate sends the masters what its templates have learned from this
-            /// host, such as the output of `cmd.run`, for `saltern preview`. With `false`, the next
-            /// highstate deletes these answers, and a preview that needs one lists the host as
-            /// unknown.
+            /// host, such as the output of `cmd.run`, for `saltern plan --branch`. With `false`,
+            /// the next highstate deletes these answers, and a preview that needs one lists the
+            /// host as unknown.
             #[key(Boolean, default = "true")]
             record_template_answers: bool,
 

@@ -1,8 +1,8 @@
 //! Decides which files configure a minion, and loads them with all their problems.
 //!
 //! A configuration directory may hold Salt's files (`minion`, `minion.d/*.conf`, `grains` and
-//! `minion_id`), as provisioning tools write them. They are converted as `saltern import` does, and
-//! Saltern's files in the same directory override them key by key.
+//! `minion_id`), as provisioning tools write them. They are converted as `saltern migrate import`
+//! does, and Saltern's files in the same directory override them key by key.
 //!
 //! **Invariant.** Salt's configuration is never ignored silently. A key whose effect would be lost
 //! is an error, and `salt-call` says so if it does not read `/etc/salt`.

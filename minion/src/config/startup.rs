@@ -9,7 +9,7 @@ use saltern_wire::plan::StartupStates;
 /// startup.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct StartupSettings {
-    /// A token from `saltern enrolment token`, which gets the minion's key accepted without an
+    /// A token from `saltern key enrolment token`, which gets the minion's key accepted without an
     /// operator.
     pub enrolment_token: Option<EnrolmentSecret>,
     /// The names of the grains whose values can get the minion's key accepted.
@@ -44,7 +44,7 @@ impl StartupSettings {
             (
                 "enrolment_token",
                 "expected sle_ followed by 64 hexadecimal digits; copy the complete token that \
-                 `saltern enrolment token` printed"
+                 `saltern key enrolment token` printed"
                     .to_owned(),
             )
         };

@@ -6,7 +6,10 @@
 //! into a cluster. Such a command awaits [`termination_signal`] alongside its work, and then drops
 //! its resources. A process that was started with `nohup` keeps ignoring SIGHUP.
 
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// The exit code after SIGHUP (the terminal closed), following the shell's convention of 128 plus
@@ -23,12 +26,19 @@ pub const EXIT_TERMINATED: u8 = 143;
 /// A future that resolves to the exit code once this process receives SIGINT, SIGTERM or SIGHUP.
 pub type TerminationSignal = Pin<Box<dyn Future<Output = u8> + Send>>;
 
+/// Whether the signals kill the process although it has handlers, which cannot be removed.
+static SIGNALS_KILL: OnceLock<Arc<AtomicBool>> = OnceLock::new();
+
 /// Installs handlers for SIGINT, SIGTERM and SIGHUP, and returns a future that resolves to the exit
 /// code for the first of them.
 ///
 /// After this call, these signals no longer kill the process. SIGHUP stays ignored if it was
 /// ignored before.
 pub fn termination_signal() -> TerminationSignal {
+    if let Some(signals_kill) = SIGNALS_KILL.get() {
+        signals_kill.store(false, Ordering::SeqCst);
+    }
+
     let hangup = if outlives_its_terminal() { None } else { signal(SignalKind::hangup()).ok() };
     let handlers = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
     Box::pin(async move {
@@ -43,6 +53,23 @@ pub fn termination_signal() -> TerminationSignal {
             () = wait_for_signal(hangup) => EXIT_HUNG_UP,
         }
     })
+}
+
+/// Lets the signals kill the process again, until the next call of [`termination_signal`].
+///
+/// A command calls this if it goes on after a wait. Otherwise Ctrl-C would do nothing at a
+/// question, and could not prevent the next step.
+pub fn restore_default_actions() {
+    let signals_kill = SIGNALS_KILL.get_or_init(|| {
+        let flag = Arc::new(AtomicBool::new(false));
+        let hangup = (!outlives_its_terminal()).then_some(SIGHUP);
+        for signal in [SIGINT, SIGTERM].into_iter().chain(hangup) {
+            // This fails only for signals that cannot be handled.
+            let _ = signal_hook::flag::register_conditional_default(signal, Arc::clone(&flag));
+        }
+        flag
+    });
+    signals_kill.store(true, Ordering::SeqCst);
 }
 
 /// Waits for `signal`, or forever if it is `None`.

@@ -20,6 +20,7 @@ use saltern_model::access::proof::{ChannelBinding, EXPORTER_LABEL};
 use saltern_wire::RequestId;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::time::human;
+use saltern_wire::trace::{TRACE_HEADER, TraceParent};
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -54,6 +55,8 @@ pub struct ApiRequest {
     /// The time that the operator is willing to wait for the response, if given. A master does not
     /// begin a request that the client has already abandoned.
     pub deadline: Option<Duration>,
+    /// The trace that a submitted job belongs to, if any.
+    pub trace: Option<TraceParent>,
 }
 
 impl ApiRequest {
@@ -63,7 +66,16 @@ impl ApiRequest {
         let body = body.or_else(|| (method != Method::Get).then(|| b"null".to_vec()));
         let body = body.map(Bytes::from);
         let accept = "application/json";
-        Self { method, target, body, accept, request: None, last_event: None, deadline: None }
+        Self {
+            method,
+            target,
+            body,
+            accept,
+            request: None,
+            last_event: None,
+            deadline: None,
+            trace: None,
+        }
     }
 }
 
@@ -265,6 +277,9 @@ fn build_http_request(
     }
     if let Some(deadline) = api_request.deadline {
         builder = builder.header(DEADLINE_HEADER, deadline.as_millis().max(1).to_string());
+    }
+    if let Some(trace) = &api_request.trace {
+        builder = builder.header(TRACE_HEADER, trace.as_str());
     }
     if let Some(last_event) = &api_request.last_event {
         builder = builder.header("last-event-id", last_event);

@@ -14,7 +14,7 @@
 //! Failover is safe for three reasons:
 //! - Every write uses one request id for all of its attempts. A retry at any master finds the first
 //!   result instead of writing twice.
-//! - Every read sends the newest revision (log index) that the client has seen, so a master never
+//! - Every read sends the newest log index that the client has seen, so a master never
 //!   shows older state than the previous one did.
 //! - A token never crosses the network. After verifying an `https` server's certificate, the client
 //!   sends a proof of the token that is valid only on that connection.
@@ -38,6 +38,7 @@ use futures::stream::FuturesUnordered;
 use saltern_api_types::endpoints::{Call, Download, EncodedCall, Events, Method};
 use saltern_api_types::{Answer, ApiError, ApiErrorBody, ApiErrorCode};
 use saltern_wire::io::{Entropy, draw};
+use saltern_wire::trace::TraceParent;
 use saltern_wire::{Decoder, LogIndex, RequestId};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -204,7 +205,7 @@ pub struct Client {
     /// The index of the server that responded last. The next request tries it first.
     current: usize,
     /// The newest log index seen in any response. Reads send it so that they never get older state.
-    revision: LogIndex,
+    log_index: LogIndex,
     entropy: Arc<dyn Entropy>,
     /// The request id that the operator gave in order to repeat a write whose outcome was unknown.
     /// Only the first write uses it.
@@ -212,6 +213,8 @@ pub struct Client {
     /// The time that the operator is willing to wait for a response, if given. It is sent to the
     /// masters as a deadline.
     deadline: Option<Duration>,
+    /// The trace that the submitted jobs belong to, if any.
+    trace: Option<TraceParent>,
     /// Whether every read must be confirmed as current by a majority of masters.
     consistent: bool,
     /// Whether the next connection to the same server may lead to another master.
@@ -229,10 +232,11 @@ impl Client {
         Self {
             servers,
             current: 0,
-            revision: LogIndex(0),
+            log_index: LogIndex(0),
             entropy,
             request,
             deadline: None,
+            trace: None,
             consistent: false,
             may_be_balanced: false,
         }
@@ -242,6 +246,11 @@ impl Client {
     /// that a master does not begin a request that the caller has abandoned.
     pub fn set_deadline(&mut self, deadline: Duration) {
         self.deadline = Some(deadline);
+    }
+
+    /// Makes the jobs that [`Self::send`] submits a part of `trace`, or of no trace.
+    pub fn set_trace(&mut self, trace: Option<TraceParent>) {
+        self.trace = trace;
     }
 
     /// Sets whether later reads must be confirmed as current by a majority of masters.
@@ -263,7 +272,7 @@ impl Client {
 
     /// Returns whether any master has responded successfully to this client.
     pub fn has_had_response(&self) -> bool {
-        self.revision > LogIndex(0)
+        self.log_index > LogIndex(0)
     }
 
     /// Returns the number of configured servers.
@@ -292,7 +301,8 @@ impl Client {
         } else {
             ApiRequest { request: Some(self.next_request_id()), ..ApiRequest::new(call) }
         };
-        self.exchange(&ApiRequest { deadline: self.deadline, ..api_request }).await
+        let trace = self.trace.clone();
+        self.exchange(&ApiRequest { deadline: self.deadline, trace, ..api_request }).await
     }
 
     /// Returns `N` unpredictable bytes, for secrets that are generated on the operator's machine.
@@ -363,15 +373,15 @@ impl Client {
                 decode_response(connect::send(server, api_request).await?).await
             })
             .await?;
-        self.revision = self.revision.max(answer.revision);
+        self.log_index = self.log_index.max(answer.log_index);
         Ok(answer)
     }
 
     /// Builds the request of a read. Adds to `call` the newest Raft log index that the client has
     /// seen, and `consistent=true` if reads must be confirmed by a majority.
     fn read_request(&self, mut call: EncodedCall) -> ApiRequest {
-        if self.revision > LogIndex(0) {
-            call = call.with_parameter("revision", &self.revision.to_string());
+        if self.log_index > LogIndex(0) {
+            call = call.with_parameter("log_index", &self.log_index.to_string());
         }
         if self.consistent {
             call = call.with_parameter("consistent", "true");

@@ -96,7 +96,7 @@ impl Client {
 
         match result {
             Ok(answer) => {
-                self.revision = self.revision.max(answer.revision);
+                self.log_index = self.log_index.max(answer.log_index);
                 Ok(answer)
             }
             Err(error) if error.may_have_written() => {

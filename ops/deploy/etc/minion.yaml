@@ -34,7 +34,7 @@
 # how-to/slow-links.md in the documentation.
 #tcp_congestion: bbr
 
-# Automatic setup of a new machine. `saltern enrolment` manages the rules that accept its key.
+# Automatic setup of a new machine. `saltern key enrolment` manages the rules that accept its key.
 #autosign_grains: [uuid]
 #startup_states: highstate
 

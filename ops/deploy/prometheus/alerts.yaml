@@ -236,9 +236,9 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: only {{ $value | humanizePercentage }} of the accepted minions are connected"
           description: >-
-            Minions cannot run jobs while they are disconnected. Run `saltern minion list --state
-            disconnected` to see which minions are affected, and check whether they share a network
-            or a region.
+            Minions cannot run jobs while they are disconnected. Run `saltern minion list
+            --condition offline` to see which minions are affected, and check whether they share a
+            network or a region.
           runbook: ops/docs/runbook/region-lost.md
 
       - alert: SalternKeysPending
@@ -345,7 +345,7 @@ groups:
           description: >-
             No master has completed a scheduled backup for more than two days. Run `saltern cluster
             status` on each master that makes backups to see the error. To make a backup now, use
-            `saltern snapshot save`.
+            `saltern backup save`.
           runbook: ops/docs/how-to/backup.md
 
       - alert: SalternApiErrors
@@ -376,7 +376,7 @@ groups:
           description: >-
             The master is overloaded, or a minion or API client keeps exceeding a limit or failing a
             check. The `reason` label names the limit or check. To find the source, run `saltern
-            event watch --tag 'saltern/notice/*'` on this master, or search its log for the reason.
+            event follow --tag 'saltern/notice/*'` on this master, or search its log for the reason.
           runbook: ops/docs/runbook/suspicious-minion.md
 
       - alert: SalternPanics
@@ -400,7 +400,7 @@ groups:
           summary: "{{ $labels.job }}: two minion processes have used the same key"
           description: >-
             A machine was probably cloned together with its minion key, or the key was stolen. The
-            minion's jobs are on hold until you accept its key again or delete it. Run `saltern
+            minion's jobs wait until you accept its key again or delete it. Run `saltern
             doctor` to see which minion is affected.
           runbook: ops/docs/runbook/suspicious-minion.md
 
@@ -472,7 +472,7 @@ groups:
           summary: "{{ $labels.job }}: the rule {{ $labels.rule }} has had a failure"
           description: >-
             A reaction file could not be rendered, an action failed, or a job did not succeed on
-            a minion. Run `saltern reactor history` to see the reason.
+            a minion. Run `saltern automation history` to see the reason.
           runbook: ops/docs/runbook/reactor.md
 
       - alert: SalternReactorGap
@@ -533,7 +533,7 @@ groups:
             {{ $labels.job }}: the schedule {{ $labels.schedule }} has had a failure
           description: >-
             A job could not be opened or did not succeed on a minion, or a runner failed. Run
-            `saltern schedule history` to see the reason.
+            `saltern automation history` to see the reason.
           runbook: ops/docs/runbook/schedule.md
 
       - alert: SalternScheduleMissed
@@ -548,7 +548,7 @@ groups:
             {{ $labels.job }}: the schedule {{ $labels.schedule }} has missed a run
           description: >-
             An occurrence could not run on time, and the schedule has skipped it. If the run is
-            still needed, start it with `saltern schedule run`.
+            still needed, start it with `saltern automation run`.
           runbook: ops/docs/runbook/schedule.md
 
       - alert: SalternScheduleAhead
@@ -563,7 +563,7 @@ groups:
             {{ $labels.job }}: the schedule {{ $labels.schedule }} is ahead of the clock
           description: >-
             The masters' clocks were set back, and the schedule does not run until they have caught
-            up. If they are right now, run `saltern schedule reset`.
+            up. If they are right now, run `saltern automation reset`.
           runbook: ops/docs/runbook/schedule.md
 
       - alert: SalternClusterFrozen
@@ -713,7 +713,7 @@ groups:
             {{ $labels.job }}: the returner {{ $labels.returner }} has written stubs
           description: >-
             The destination has refused some records, and has only a part of their content. Run
-            `saltern returner show` to see the reason.
+            `saltern automation show` to see the reason.
           runbook: ops/docs/runbook/returner.md
 
       - alert: SalternReturnerGap
@@ -761,34 +761,34 @@ groups:
             shows the changes.
           runbook: ops/docs/runbook/schedule.md
 
-      - alert: SalternHostsFailed
+      - alert: SalternMinionsFailed
         expr: >-
-          max by (job) (saltern_hosts{condition="failed"}
+          max by (job) (saltern_minions{condition="failed"}
           and on (job, instance) saltern_quorum_fresh == 1) > 0
         for: 1h
         labels:
           severity: warning
         annotations:
           summary: >-
-            {{ $labels.job }}: some hosts have a failed state run
+            {{ $labels.job }}: some minions have a failed state run
           description: >-
             A state run has failed, and no later run has fixed it for an hour. Run `saltern minion
-            inventory --condition failed` to find the hosts.
+            list --condition failed` to find the minions.
           runbook: ops/docs/runbook/failed-hosts.md
 
-      - alert: SalternHostsDrifted
+      - alert: SalternMinionsDrifted
         expr: >-
-          max by (job) (saltern_hosts{condition="drifted"}
+          max by (job) (saltern_minions{condition="drifted"}
           and on (job, instance) saltern_quorum_fresh == 1) > 0
         for: 1h
         labels:
           severity: warning
         annotations:
           summary: >-
-            {{ $labels.job }}: some hosts have drifted
+            {{ $labels.job }}: some minions have drifted
           description: >-
             A plan has found drift, and no run has fixed it for an hour. Run `saltern minion
-            inventory --condition drifted` to find the hosts.
+            list --condition drifted` to find the minions.
           runbook: ops/docs/runbook/failed-hosts.md
 
       - alert: SalternStatesFailed

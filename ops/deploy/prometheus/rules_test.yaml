@@ -398,7 +398,7 @@ tests:
               summary: "other: only 90% of the accepted minions are connected"
               description: >-
                 Minions cannot run jobs while they are disconnected. Run `saltern minion list
-                --state disconnected` to see which minions are affected, and check whether they
+                --condition offline` to see which minions are affected, and check whether they
                 share a network or a region.
               runbook: ops/docs/runbook/region-lost.md
 
@@ -436,7 +436,7 @@ tests:
               summary: "saltern: two minion processes have used the same key"
               description: >-
                 A machine was probably cloned together with its minion key, or the key was stolen.
-                The minion's jobs are on hold until you accept its key again or delete it. Run
+                The minion's jobs wait until you accept its key again or delete it. Run
                 `saltern doctor` to see which minion is affected.
               runbook: ops/docs/runbook/suspicious-minion.md
       - eval_time: 4m
@@ -510,7 +510,7 @@ tests:
               description: >-
                 No master has completed a scheduled backup for more than two days. Run `saltern
                 cluster status` on each master that makes backups to see the error. To make a backup
-                now, use `saltern snapshot save`.
+                now, use `saltern backup save`.
               runbook: ops/docs/how-to/backup.md
       - eval_time: 20m
         alertname: SalternFrequentElections
@@ -615,7 +615,7 @@ tests:
               description: >-
                 The master is overloaded, or a minion or API client keeps exceeding a limit or
                 failing a check. The `reason` label names the limit or check. To find the source,
-                run `saltern event watch --tag 'saltern/notice/*'` on this master, or search its log
+                run `saltern event follow --tag 'saltern/notice/*'` on this master, or search its log
                 for the reason.
               runbook: ops/docs/runbook/suspicious-minion.md
       - eval_time: 15m
@@ -785,7 +785,7 @@ tests:
               summary: "saltern: the rule shop has had a failure"
               description: >-
                 A reaction file could not be rendered, an action failed, or a job did not succeed on
-                a minion. Run `saltern reactor history` to see the reason.
+                a minion. Run `saltern automation history` to see the reason.
               runbook: ops/docs/runbook/reactor.md
 
   - name: a rule has missed events
@@ -906,7 +906,7 @@ tests:
               summary: "saltern: the schedule shop has had a failure"
               description: >-
                 A job could not be opened or did not succeed on a minion, or a runner failed. Run
-                `saltern schedule history` to see the reason.
+                `saltern automation history` to see the reason.
               runbook: ops/docs/runbook/schedule.md
 
   - name: the schedule shop has missed a run
@@ -925,7 +925,7 @@ tests:
               summary: "saltern: the schedule shop has missed a run"
               description: >-
                 An occurrence could not run on time, and the schedule has skipped it. If the run is
-                still needed, start it with `saltern schedule run`.
+                still needed, start it with `saltern automation run`.
               runbook: ops/docs/runbook/schedule.md
 
   - name: the clocks jump ahead, and are later set far back
@@ -982,7 +982,7 @@ tests:
               summary: "saltern: the schedule shop is ahead of the clock"
               description: >-
                 The masters' clocks were set back, and the schedule does not run until they have
-                caught up. If they are right now, run `saltern schedule reset`.
+                caught up. If they are right now, run `saltern automation reset`.
               runbook: ops/docs/runbook/schedule.md
 
   - name: a restore or recovery has frozen the cluster
@@ -1064,7 +1064,7 @@ tests:
               summary: "saltern: the returner shop has written stubs"
               description: >-
                 The destination has refused some records, and has only a part of their content. Run
-                `saltern returner show` to see the reason.
+                `saltern automation show` to see the reason.
               runbook: ops/docs/runbook/returner.md
 
   - name: the returner shop has missed events
@@ -1322,46 +1322,46 @@ tests:
                 UI shows the changes.
               runbook: ops/docs/runbook/schedule.md
 
-  - name: some hosts have a failed state run
+  - name: some minions have a failed state run
     interval: 1m
     input_series:
       - series: saltern_quorum_fresh{job="saltern", instance="m1"}
         values: 1x95
-      - series: saltern_hosts{job="saltern", instance="m1", condition="failed"}
+      - series: saltern_minions{job="saltern", instance="m1", condition="failed"}
         values: 0x5 2x90
     alert_rule_test:
       - eval_time: 30m
-        alertname: SalternHostsFailed
+        alertname: SalternMinionsFailed
       - eval_time: 70m
-        alertname: SalternHostsFailed
+        alertname: SalternMinionsFailed
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern }
             exp_annotations:
-              summary: "saltern: some hosts have a failed state run"
+              summary: "saltern: some minions have a failed state run"
               description: >-
                 A state run has failed, and no later run has fixed it for an hour. Run `saltern
-                minion inventory --condition failed` to find the hosts.
+                minion list --condition failed` to find the minions.
               runbook: ops/docs/runbook/failed-hosts.md
 
-  - name: some hosts have drifted
+  - name: some minions have drifted
     interval: 1m
     input_series:
       - series: saltern_quorum_fresh{job="saltern", instance="m1"}
         values: 1x95
-      - series: saltern_hosts{job="saltern", instance="m1", condition="drifted"}
+      - series: saltern_minions{job="saltern", instance="m1", condition="drifted"}
         values: 0x5 2x90
     alert_rule_test:
       - eval_time: 30m
-        alertname: SalternHostsDrifted
+        alertname: SalternMinionsDrifted
       - eval_time: 70m
-        alertname: SalternHostsDrifted
+        alertname: SalternMinionsDrifted
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern }
             exp_annotations:
-              summary: "saltern: some hosts have drifted"
+              summary: "saltern: some minions have drifted"
               description: >-
                 A plan has found drift, and no run has fixed it for an hour. Run `saltern minion
-                inventory --condition drifted` to find the hosts.
+                list --condition drifted` to find the minions.
               runbook: ops/docs/runbook/failed-hosts.md
 
   - name: states have failed

@@ -9,7 +9,7 @@ use crate::clients::with_request_timeout;
 use crate::note::Note;
 use crate::probe::ProbeContext;
 use saltern_api_types::endpoints::{
-    DownloadSnapshot, Endpoint, ListJobs, ListKeys, ListSettings, ShowClusterStatus,
+    DownloadBackup, Endpoint, ListJobs, ListKeys, ListSettings, ShowClusterStatus,
 };
 use saltern_api_types::query::JobListQuery;
 use saltern_api_types::{ClusterStatus, KeyView};
@@ -230,7 +230,7 @@ fn compare(
 async fn download(client: &mut Client, file: &Path) -> Result<u64, String> {
     let file_error =
         |error: std::io::Error| format!("cannot write the backup to {}: {error}", file.display());
-    let mut reply = with_request_timeout(STEP_TIMEOUT, client.download(DownloadSnapshot))
+    let mut reply = with_request_timeout(STEP_TIMEOUT, client.download(DownloadBackup))
         .await
         .map_err(|error| error.to_string())?;
     let mut out = std::fs::File::create(file).map_err(file_error)?;

@@ -1,5 +1,5 @@
-//! The importer of `saltern import` and `saltern assess`, which converts a Salt master's
-//! configuration and reads its keys.
+//! The importer of `saltern migrate import` and `saltern migrate assess`, which converts a Salt
+//! master's configuration and reads its keys.
 //!
 //! ```text
 //!   convert     the master's keys, and its automations, access rules and secrets

@@ -1,4 +1,4 @@
-//! The files that `saltern import` writes for a master, and what the operator does next.
+//! The files that `saltern migrate import` writes for a master, and what the operator does next.
 
 use crate::convert::{
     LDAP_PASSWORD_FILE, MasterConversion, SecretValue, convert_master, ldap_password, review_steps,
@@ -88,8 +88,9 @@ fn master_steps(
     let source = salt.dir.display();
     let path = file.path.display();
 
-    let mut steps =
-        vec![format!("Check the states and the pillar: saltern assess --salt-config {source}")];
+    let mut steps = vec![format!(
+        "Check the states and the pillar: saltern migrate assess --salt-config {source}"
+    )];
     if file.is_private {
         steps.push(format!(
             "Let the master read its configuration: chgrp saltern {path}; chmod 640 {path}"
@@ -169,7 +170,7 @@ fn master_steps(
 
     steps.push(format!(
         "Replace the master first. Set `salt_gateway: true`, and import Salt's keys: saltern \
-         import {source} --role keys"
+         migrate import {source} --role keys"
     ));
     steps.push(
         "Point `master` of each salt-minion at the new masters, a few hosts at a time. Stop Salt's \
@@ -177,8 +178,10 @@ fn master_steps(
             .into(),
     );
     if conversion.automation.contains_key("schedule") {
-        steps.push("Only then start the schedules: saltern schedule resume --all".into());
+        steps.push(
+            "Only then start the schedules: saltern automation resume --all --kind schedule".into(),
+        );
     }
-    steps.push("Replace the minions later, at your own pace: saltern minion adopt TARGET".into());
+    steps.push("Replace the minions later, at your own pace: saltern migrate adopt TARGET".into());
     steps
 }

@@ -1,4 +1,5 @@
-//! Reads a Salt master's private key and the keys of its minions, for `saltern import --role keys`.
+//! Reads a Salt master's private key and the keys of its minions, for `saltern migrate import
+//! --role keys`.
 //!
 //! The keys stay text here. A master parses them, because only that program links OpenSSL.
 

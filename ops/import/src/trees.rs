@@ -71,7 +71,10 @@ pub(crate) fn check(salt: &SaltConfig, conversion: &mut Conversion) {
         conversion.findings.push(Finding::about(salt, key, Class::Unchecked, text.into()));
     };
     if keys.get("gitfs_remotes").is_some() {
-        report("gitfs_remotes", "the import does not read files in git; `saltern assess` does");
+        report(
+            "gitfs_remotes",
+            "the import does not read files in git; `saltern migrate assess` does",
+        );
     }
     if keys.get("git_pillar").is_some() {
         let text = "the import does not read files in git; set `pillar_host_access: true` if their \

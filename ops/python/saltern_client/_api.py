@@ -1,7 +1,7 @@
 """Sends requests to the masters that the variables SALTERN_* name, and fails over between them.
 
 All attempts of a write carry one request id, so it takes effect at most once. Every request carries
-the newest revision seen so far, so that no master responds with older data than the one before.
+the newest log index seen so far, so that no master responds with older data than the one before.
 """
 import contextlib
 import hashlib
@@ -56,7 +56,7 @@ class Api:
 
         # The index of the master to try first.
         self.current = 0
-        self._revision = 0
+        self._log_index = 0
 
     def get(self, path, **query):
         """Returns the value at `path`, from a master that has a quorum."""
@@ -89,11 +89,11 @@ class Api:
 
     def _send(self, path, query, read, body=None, request_id=None):
         """Tries the masters in turn, and returns `read(response)` for the first success."""
-        url = f"{path}?{urllib.parse.urlencode({**query, 'revision': self._revision})}"
+        url = f"{path}?{urllib.parse.urlencode({**query, 'log_index': self._log_index})}"
         headers = {**self._headers, **({"saltern-request": request_id} if request_id else {})}
         failures = {}
         # Without any earlier contact, a wrong address is more likely than an outage.
-        had_contact = self._revision > 0
+        had_contact = self._log_index > 0
         is_unknown = False
 
         for index in self._attempts(lambda: had_contact):
@@ -152,7 +152,7 @@ class Api:
         return self._unwrap(answer)
 
     def _unwrap(self, answer):
-        self._revision = max(self._revision, answer["revision"])
+        self._log_index = max(self._log_index, answer["log_index"])
         return answer["value"]
 
 

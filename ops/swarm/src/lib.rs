@@ -11,7 +11,7 @@
 //!   Agent (saltern_minion::agent), the same code that runs in production
 //! ```
 //!
-//! The minions differ from real ones in four ways:
+//! The minions differ from real ones in these ways:
 //!
 //! - Functions run inside the worker and are harmless ([`executor`]).
 //! - The statistics of each host are made up ([`synthetic_host`]).

@@ -1,5 +1,5 @@
 //! The limits of the functions that a master runs for a pillar template. Masters enforce them, and
-//! `saltern assess` predicts them.
+//! `saltern migrate assess` predicts them.
 //!
 //! [`InnerCall`] reads the arguments of `saltutil.runner` and `saltutil.wheel`, also for minions.
 

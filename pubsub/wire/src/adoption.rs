@@ -1,4 +1,4 @@
-//! The messages of `saltern minion adopt`, which moves a host from its stock minion to a native
+//! The messages of `saltern migrate adopt`, which moves a host from its stock minion to a native
 //! one. They travel in jobs, to and from `saltern-minion adopt`.
 
 use crate::MinionId;

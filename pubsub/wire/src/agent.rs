@@ -224,7 +224,7 @@ impl AgentReport {
 }
 
 /// The status text that operators see for a cloned minion (two machines that use the same key).
-pub const CLONED: &str = "cloned: two machines have used its key, so its jobs are on hold";
+pub const CLONED: &str = "cloned: two machines have used its key, so its jobs wait";
 
 /// Returns instructions that tell an operator how to fix the cloned `minion` (two machines that use
 /// the same key).

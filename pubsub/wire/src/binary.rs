@@ -53,7 +53,7 @@ pub enum BinaryError {
     /// The text is not a SHA-256.
     #[error(
         "invalid SHA-256 {0:?}; use all 64 hexadecimal digits in lower case, as `saltern minion \
-         binaries` lists them"
+         binaries list` shows them"
     )]
     Id(String),
     /// The file does not begin like a 64-bit ELF executable.
@@ -76,7 +76,7 @@ pub enum BinaryError {
     )]
     TooLarge,
     /// The masters do not store the binary.
-    #[error("minion binary {0} not found; list the uploaded ones with `saltern minion binaries`")]
+    #[error("minion binary {0} not found; see `saltern minion binaries list`")]
     NotFound(BinaryId),
 }
 

@@ -214,8 +214,8 @@ impl fmt::Display for Cause {
             (_, None) => {}
         }
         if let Some(due_ms) = self.due_ms {
-            let due = LogicalTime::from_unix_micros(due_ms.saturating_mul(1000)).to_string();
-            return write!(out, "schedule {}, due at {due:.19}Z", self.rule);
+            let due = LogicalTime::from_unix_micros(due_ms.saturating_mul(1000));
+            return write!(out, "schedule {}, due at {}", self.rule, due.to_the_second());
         }
         write!(out, "rule {}", self.rule)?;
 

@@ -94,7 +94,7 @@ pub struct RevisionAges {
 }
 
 /// The latest rollback, or freeze that still lasts, of an environment. An automatic run that has
-/// waited on its host must not start if its revisions were chosen before that (ADR 131).
+/// waited on its host must not start if its revisions were chosen before that.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EnvironmentStop {
     /// The tree of the environment.

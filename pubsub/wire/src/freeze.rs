@@ -135,7 +135,7 @@ impl Freeze {
 
     /// Returns the end of the freeze as text: a time, or `further notice`.
     pub fn until_text(&self) -> String {
-        self.until.map_or_else(|| "further notice".into(), |until| until.to_string())
+        self.until.map_or_else(|| "further notice".into(), LogicalTime::to_the_second)
     }
 
     /// Returns the reason that the operator gave, or else the one that follows from the owner.

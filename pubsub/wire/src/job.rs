@@ -511,8 +511,8 @@ pub enum Progress {
     Skipped,
     /// The job was killed before the minion accepted it.
     Killed,
-    /// A newer deployment, or a newer run of the same schedule, replaced this job before the minion
-    /// accepted it.
+    /// A newer `state.deploy`, or a newer run of the same schedule, replaced this job before the
+    /// minion accepted it.
     Superseded,
     /// The minion applied no state, because of a freeze or a disabled highstate. Its return gives
     /// the reason. It counts neither as returned nor as failed.

@@ -86,7 +86,7 @@
 //!   stock               the kinds of minions, and the status of a stock minion
 //!   adoption            the messages that move a host to a native minion
 //!   shadow              the comparison of Salt's dry run with Saltern's
-//!   migration           the reports of `saltern assess` and `saltern state test`
+//!   migration           the reports of `saltern migrate assess` and `saltern files test`
 //!
 //! The environment of the code
 //!   io                  traits for the clock, randomness, network and disk

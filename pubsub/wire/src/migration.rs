@@ -1,5 +1,5 @@
-//! The reports of `saltern assess` and `saltern state test`. The minion program produces them,
-//! because it contains the state engine.
+//! The reports of `saltern migrate assess` and `saltern files test`. The minion program produces
+//! them, because it contains the state engine.
 
 use crate::files::TopFileRule;
 use crate::{Map, Value};
@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// The report of `saltern assess`, which says whether each host will behave as it does under Salt.
+/// The report of `saltern migrate assess`, which says whether each host will behave as it does
+/// under Salt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Assessment {
     /// The worst verdict of the hosts, or `no` if a feature of the installation is refused.
@@ -109,7 +110,7 @@ pub struct PillarSource {
     pub top_file: Option<TopFileRule>,
 }
 
-/// What a Salt master serves to its minions. `saltern assess` reads it from the master's
+/// What a Salt master serves to its minions. `saltern migrate assess` reads it from the master's
 /// configuration and passes it to the minion program.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServedTrees {
@@ -155,7 +156,7 @@ pub struct ServedTrees {
     pub findings: Vec<Finding>,
 }
 
-/// A problem or note about one line of a Salt tree, found by `saltern assess`.
+/// A problem or note about one line of a Salt tree, found by `saltern migrate assess`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
     /// The effect on a migration to Saltern.
@@ -192,7 +193,7 @@ pub enum FindingKind {
     Exposed,
 }
 
-/// The result of one expectation in a test file of `saltern state test`.
+/// The result of one expectation in a test file of `saltern files test`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TestCase {
     /// The path of the test file within the tree.

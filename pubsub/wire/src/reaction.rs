@@ -14,7 +14,7 @@ pub const SIGNATURE_FUNCTION: &str = "hashutil.github_signature";
 /// The message for a reaction file that calls [`SIGNATURE_FUNCTION`].
 pub const REMOVE_SIGNATURE_CHECK: &str = "hashutil.github_signature cannot succeed, because the \
     event of a webhook has no signature; remove the check, which the master makes itself for a \
-    webhook that you create with `saltern webhook create NAME --kind github`";
+    webhook that you create with `saltern event webhook create NAME --kind github`";
 
 /// The result of rendering one reaction file for one event.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -1,7 +1,7 @@
 //! The signatures of Salt's `salt.*` state functions, which only an orchestration can run.
 //!
-//! The masters check an orchestration against them before its first state, and `saltern assess`
-//! does so without a cluster.
+//! The masters check an orchestration against them before its first state, and
+//! `saltern migrate assess` does so without a cluster.
 
 use crate::args::{Args, ArgumentError};
 use crate::catalog::Parameter;

@@ -1,5 +1,5 @@
 //! Compares a dry run of stock Salt with a dry run of Saltern on the same host, for `state.shadow`
-//! and `saltern minion adopt`. Comments and changes are never quoted, as they may hold secrets.
+//! and `saltern migrate adopt`. Comments and changes are never quoted, as they may hold secrets.
 
 use crate::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};

@@ -135,6 +135,7 @@ impl fmt::Display for Staleness {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { source, since, reason, .. } = self;
         let verb = if self.environments.len() == 1 { "has" } else { "have" };
+        let since = since.to_the_second();
         write!(f, "{} {verb} been stale since {since}: {source}: {reason}", self.names())
     }
 }
@@ -203,7 +204,7 @@ mod tests {
         assert_eq!(groups.len(), 2);
         assert_eq!(
             groups[0].to_string(),
-            "files/e0, files/e2 have been stale since 1970-01-01T00:00:00.000000Z: states.git: \
+            "files/e0, files/e2 have been stale since 1970-01-01T00:00:00Z: states.git: \
              reason 1"
         );
     }

@@ -56,6 +56,12 @@ impl LogicalTime {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }
 
+    /// Formats the time for people, as RFC 3339 in UTC without the fractions of a second. An
+    /// example is `2026-11-23T00:05:28Z`.
+    pub fn to_the_second(self) -> String {
+        format!("{:.19}Z", self.to_string())
+    }
+
     /// Formats the time like the `_stamp` of Salt's events: `2026-11-23T00:06:30.290718+00:00`.
     pub fn salt_stamp(self) -> String {
         format!("{}+00:00", self.to_string().trim_end_matches('Z'))

@@ -36,7 +36,7 @@ impl fmt::Display for WordKind {
             Self::LabelName => "label name",
             Self::LabelValue => "label value",
             Self::Grain => "grain",
-            Self::SavedCommandName => "name of a saved command",
+            Self::SavedCommandName => "name of a saved job",
         })
     }
 }

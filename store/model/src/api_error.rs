@@ -86,8 +86,8 @@ impl ApiErrorCode {
     /// sysexits.h where that has a suitable code.
     pub fn exit_code(self) -> u8 {
         match self {
-            Self::NotFound | Self::Conflict => 1,
-            Self::NoMatch => 2,
+            Self::Conflict => 1,
+            Self::NotFound | Self::NoMatch => 2,
             Self::Invalid => 64,
             Self::Internal => 70,
             Self::NoQuorum | Self::Unknown | Self::Busy | Self::Unavailable => 75,

@@ -26,6 +26,7 @@ pub struct Event {
     pub tag: String,
     /// The index of the Raft log entry that caused the event. Zero for events that never enter the
     /// log, such as presence changes.
+    #[serde(rename = "log_index")]
     pub revision: LogIndex,
     /// The zero-based position among the events of the same log entry. Together with `revision`, it
     /// orders all events of the log, identically on every master.

@@ -721,7 +721,7 @@ mod tests {
             ("salt/job/1/done", json!({ "jid": "1", "colour": "red" }), false),
             ("salt/job/1/done/twice", json!({}), false),
         ] {
-            let event = json!({ "tag": tag, "revision": 1, "time": 0, "data": data });
+            let event = json!({ "tag": tag, "log_index": 1, "time": 0, "data": data });
             let event: Event = serde_json::from_value(event).expect("an event");
 
             assert_eq!(is_documented(&event), expected, "{event:?}");

@@ -1,7 +1,7 @@
 //! The [freezes](saltern_wire::freeze) with their scopes, and their changes.
 
 use saltern_wire::files::{Environment, TreeKind};
-use saltern_wire::freeze::Freeze;
+use saltern_wire::freeze::{Freeze, FreezeOwner};
 use saltern_wire::{JobId, MinionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -86,6 +86,18 @@ impl FreezeView {
             FreezeScope::Cluster => "the cluster".into(),
         }
     }
+
+    /// Says how the freeze ends, with the command that lifts it.
+    pub fn remedy(&self) -> String {
+        let command = match (&self.freeze.owner, &self.scope, &self.minions[..]) {
+            (FreezeOwner::Operator(_), FreezeScope::Environment { tree, name }, _) => {
+                unfreeze_environment_command(*tree, name)
+            }
+            (FreezeOwner::Operator(_), _, [minion]) => format!("saltern unfreeze {minion}"),
+            (owner, ..) => return owner.remedy(),
+        };
+        format!("when that work is done, run `{command}`")
+    }
 }
 
 impl fmt::Display for FreezeView {
@@ -93,6 +105,14 @@ impl fmt::Display for FreezeView {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let verb = if self.minions.len() > 1 { "are" } else { "is" };
         write!(out, "{} {verb} {}", self.scope_text(), self.freeze)
+    }
+}
+
+/// Returns the command that lifts the freeze of the environment `name` of `tree`.
+pub fn unfreeze_environment_command(tree: TreeKind, name: &Environment) -> String {
+    match tree {
+        TreeKind::Files => format!("saltern unfreeze --env {name}"),
+        other => format!("saltern unfreeze --env {name} --{other}"),
     }
 }
 

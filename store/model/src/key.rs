@@ -57,7 +57,7 @@ pub struct KeyRecord {
     /// The RSA key of a stock minion, or `None` for a native minion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stock: Option<StockKey>,
-    /// The key of the host's other minion, if `saltern minion adopt` has installed a second one.
+    /// The key of the host's other minion, if `saltern migrate adopt` has installed a second one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parked: Option<Box<ParkedKey>>,
 }

@@ -80,7 +80,7 @@ impl OpenWorkView {
         } else if self.kind == WorkKind::RuleJob {
             format!(
                 "{self} is ended for the hosts that have not started it; repeat it with `saltern \
-                 reactor retry`"
+                 automation retry`"
             )
         } else if self.kind.can_pause() {
             format!(

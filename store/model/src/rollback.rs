@@ -142,13 +142,13 @@ pub fn freeze_notice(
     commit: ObjectId,
     freeze: &Freeze,
 ) -> String {
-    let tree_option = if tree == TreeKind::Files { String::new() } else { format!(" --{tree}") };
+    let unfreeze = crate::freeze::unfreeze_environment_command(tree, environment);
     format!(
         "{tree}/{environment} is frozen at revision {} by {} since {} ({}); it takes no changes \
-         until you run `saltern unfreeze --env {environment}{tree_option}`",
+         until you run `{unfreeze}`",
         commit.short(),
         freeze.owner,
-        freeze.since,
+        freeze.since.to_the_second(),
         freeze.reason_text()
     )
 }

@@ -1,7 +1,7 @@
-//! Saved commands: requests for jobs that the cluster stores under a name, so that operators can
+//! Saved jobs: requests for jobs that the cluster stores under a name, so that operators can
 //! run them again.
 //!
-//! A saved command grants nothing. A client runs one by submitting its job with the client's own
+//! A saved job grants nothing. A client runs one by submitting its job with the client's own
 //! token, and the target is resolved at that time.
 
 use crate::access::Grant;
@@ -13,28 +13,28 @@ use saltern_wire::{LogicalTime, MinionId, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of saved commands. All of them are listed in one response.
+/// The maximum number of saved jobs. All of them are listed in one response.
 pub const SAVED_COMMANDS_MAX: usize = 256;
 
-/// The maximum length of a saved command's description, in bytes. It is one line of a table.
+/// The maximum length of a saved job's description, in bytes. It is one line of a table.
 pub const DESCRIPTION_BYTES_MAX: usize = 200;
 
-/// The maximum size of a saved command's job as JSON, in bytes. With percent-encoding, it still
+/// The maximum size of a saved job's request as JSON, in bytes. With percent-encoding, it still
 /// fits into the URL of the web UI's form.
 const JOB_JSON_BYTES_MAX: usize = 8 * 1024;
 
-/// A request to save a command.
+/// A request to save a job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SaveCommandRequest {
-    /// The unique name of the command.
+    /// The unique name of the saved job.
     pub name: String,
-    /// One line that says what the command is for.
+    /// One line that says what the saved job is for.
     #[serde(default)]
     pub description: String,
     /// The job, as for `POST /v1/jobs`. It cannot have `ttl_ms`, `subset` or `batch.minions_min`.
     pub job: SubmitJobRequest,
-    /// Whether to replace a saved command of the same name.
+    /// Whether to replace a saved job of the same name.
     #[serde(default)]
     pub replace: bool,
 }
@@ -42,15 +42,15 @@ pub struct SaveCommandRequest {
 /// A request for a job that the cluster stores under a name.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct SavedCommand {
-    /// The unique name of the command.
+    /// The unique name of the saved job.
     pub name: String,
-    /// One line that says what the command is for. It may be empty.
+    /// One line that says what the saved job is for. It may be empty.
     pub description: String,
-    /// The job. To run the command, send this to `POST /v1/jobs`.
+    /// The job. To run it, send this to `POST /v1/jobs`.
     pub job: SubmitJobRequest,
-    /// The cluster time at which the command was saved.
+    /// The cluster time at which the job was saved.
     pub saved: LogicalTime,
-    /// The name of the admin who saved the command.
+    /// The name of the admin who saved the job.
     pub saved_by: String,
 }
 
@@ -66,18 +66,18 @@ pub enum SaveCommandError {
     Name(WordError),
     /// The description is too long, or has more than one line.
     #[error(
-        "invalid description of the saved command; write one line of at most \
+        "invalid description of the saved job; write one line of at most \
          {DESCRIPTION_BYTES_MAX} bytes"
     )]
     Description,
     /// The job has this many bytes as JSON, which is too many.
     #[error(
-        "the job has {0} bytes, but a saved command may have only {JOB_JSON_BYTES_MAX}; put the \
+        "the job has {0} bytes, but a saved job may have only {JOB_JSON_BYTES_MAX}; put the \
          script into the state tree, and save a call of cmd.script"
     )]
     TooLarge(usize),
     /// The job has this option, which the web UI could neither show nor obey.
-    #[error("a saved command cannot have the option {0}; remove it from the job")]
+    #[error("a saved job cannot have the option {0}; remove it from the job")]
     Option(String),
 }
 

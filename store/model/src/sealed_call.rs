@@ -29,7 +29,7 @@ use saltern_wire::{Map, Value};
 /// The beginning of every mask.
 const MASK_START: &str = "(secret";
 
-/// The beginning of the masks in a saved command. The name and `)` follow.
+/// The beginning of the masks in a saved job. The name and `)` follow.
 const SAVED_MASK_START: &str = "(secret of ";
 
 /// The maximum length of an argument's name in an error, in characters.
@@ -169,7 +169,7 @@ pub fn seal_saved_call(
     Ok(())
 }
 
-/// Returns the name of the saved command whose mask is in an argument of `call`, if there is one.
+/// Returns the name of the saved job whose mask is in an argument of `call`, if there is one.
 pub fn saved_command_of(call: &Invocation) -> Option<String> {
     let mut texts = call.arguments.iter().chain(call.keywords.values()).flat_map(texts_of);
     texts.find_map(|text| Some(text.split_once(SAVED_MASK_START)?.1.split_once(')')?.0.to_owned()))
@@ -287,7 +287,7 @@ fn shown_with(argument: &Argument<'_>, mask: &str) -> Option<Value> {
         }
     }
 
-    // An edited mask of a saved command counts too, so that it is refused.
+    // An edited mask of a saved job counts too, so that it is refused.
     (is_sensitive || has_saved_mask(argument)).then_some(shown)
 }
 

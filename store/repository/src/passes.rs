@@ -5,7 +5,8 @@
 //! result is merged over the earlier ones. A tree without such repositories has only the first
 //! pass, which reads the revisions as they are.
 //!
-//! Masters apply these rules to revisions, and `saltern assess` applies them to directories.
+//! Masters apply these rules to revisions, and `saltern migrate assess` applies them to
+//! directories.
 
 use crate::manifest::{Part, Role};
 use saltern_wire::files::TopFileRule;

@@ -1,7 +1,7 @@
 //! The rules by which a master reads `file_roots`, `pillar_roots` and `reactor_roots` (ADR 137).
 //!
-//! The master's watchers read each root through [`Roots::directory`]. `saltern import` and
-//! `saltern assess` call [`Roots::check`], which takes the same steps but stores nothing.
+//! The master's watchers read each root through [`Roots::directory`]. `saltern migrate import` and
+//! `saltern migrate assess` call [`Roots::check`], which takes the same steps but stores nothing.
 
 use crate::boundary::LinkPolicy;
 use crate::content::{ContentCheck, pointer_error};

@@ -92,7 +92,7 @@ pub enum Table {
     /// jobs may use.
     Environments,
     /// Minion ordinal (its number) → the minion's labels, secret name → the encrypted secret,
-    /// freeze id → the freeze and its minions, and name → a saved command.
+    /// freeze id → the freeze and its minions, and name → a saved job.
     Pillar,
     /// Log index → the events of that log entry.
     Events,

@@ -11,7 +11,7 @@ use saltern_model::refusal::JobRefusal;
 use saltern_model::saved_command::{SAVED_COMMANDS_MAX, SaveCommandRequest, SavedCommand};
 use saltern_wire::value::check_depth;
 
-/// Applies a change to the saved commands.
+/// Applies a change to the saved jobs.
 ///
 /// Fails if the command is invalid, missing or already saved, or if there are too many.
 pub(super) fn apply(
@@ -38,7 +38,7 @@ pub(super) fn describe(change: &SavedCommandChange) -> (&'static str, AuditTarge
         SavedCommandChange::Save { request } => {
             let SaveCommandRequest { name, job, .. } = &**request;
             (
-                "command.save",
+                "saved_job.create",
                 AuditTarget::SavedCommand {
                     name: name.clone(),
                     function: job.function.clone(),
@@ -46,7 +46,7 @@ pub(super) fn describe(change: &SavedCommandChange) -> (&'static str, AuditTarge
                 },
             )
         }
-        SavedCommandChange::Delete { name } => ("command.delete", AuditTarget::name(name)),
+        SavedCommandChange::Delete { name } => ("saved_job.delete", AuditTarget::name(name)),
     }
 }
 

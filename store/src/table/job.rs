@@ -51,7 +51,7 @@ pub(crate) struct JobRow {
     /// The first minion on which the job did not succeed, if a rule or a schedule has opened it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) first_failure: Option<JobFailure>,
-    /// The ordinals of the minions on which this job has failed, and for which `saltern reactor
+    /// The ordinals of the minions on which this job has failed, and for which `saltern automation
     /// retry` has since opened a new job.
     #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
     #[serde(with = "saltern_wire::job::bitmap")]

@@ -14,7 +14,7 @@
 //! entry, 84 head of the audit log, 85 planned master list, 100 environment, 111 secret, 112
 //! labels, 113 last change of secrets, 115 enrolment, 116 freeze, 140 events, 141 deleted events,
 //! 142 webhook, 150 to 154 automations with their memory and history, 155 to 158 machines with
-//! their listings and operations, 240 to 243 the health of minions, 246 saved command,
+//! their listings and operations, 240 to 243 the health of minions, 246 saved job,
 //! 86 access rules, 87 login, 149 answers to templates, 236 last good revisions.
 
 pub(crate) mod access;

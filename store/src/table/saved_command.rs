@@ -1,4 +1,4 @@
-//! The rows of saved commands, keyed by name. They share a table with the labels of minions, and
+//! The rows of saved jobs, keyed by name. They share a table with the labels of minions, and
 //! their keys have their own tag byte. They stay until an admin deletes them.
 
 use crate::error::StoreError;
@@ -6,22 +6,22 @@ use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_model::saved_command::SavedCommand;
 
-/// The byte that follows the shard prefix in the row key of a saved command.
+/// The byte that follows the shard prefix in the row key of a saved job.
 const KEY_TAG: u8 = b'j';
 
-/// Returns whether `subject`, a row key without its shard prefix, belongs to a saved command.
+/// Returns whether `subject`, a row key without its shard prefix, belongs to a saved job.
 pub(crate) fn is_subject(subject: &[u8]) -> bool {
     matches!(subject, [KEY_TAG, _, ..])
 }
 
-/// Returns the saved command `name`, if it exists.
+/// Returns the saved job `name`, if it exists.
 ///
 /// Fails if the row cannot be read or decoded.
 pub(crate) fn get(read: &impl Read, name: &str) -> Result<Option<SavedCommand>, StoreError> {
     super::get(read, Table::Pillar, &key(name))
 }
 
-/// Returns all saved commands, sorted by name.
+/// Returns all saved jobs, sorted by name.
 ///
 /// Fails if a row cannot be read or decoded.
 pub(crate) fn all(read: &impl Read) -> Result<Vec<SavedCommand>, StoreError> {

@@ -59,7 +59,7 @@ use crate::tables::Tables;
 use saltern_wire::LogIndex;
 
 impl Tables {
-    /// Returns the index of the last applied entry, which the API calls the revision.
+    /// Returns the index of the last applied entry, which the API calls `log_index`.
     pub fn revision(&self) -> LogIndex {
         LogIndex(self.applied_index())
     }

@@ -27,7 +27,7 @@ impl Tables {
             freezes.iter().filter_map(|view| run_freeze_notice(job, view)).collect();
         if notices.len() > NAMED_MAX {
             notices.truncate(NAMED_MAX);
-            notices.push("more minions are frozen; list them with `saltern freezes`".into());
+            notices.push("more minions are frozen; list them with `saltern status`".into());
         }
 
         if let Some(window) = self.window_awaited_by(job.jid) {
@@ -86,7 +86,7 @@ fn run_freeze_notice(job: &Job, view: &FreezeView) -> Option<String> {
 
     let effect = match RunSource::of(job) {
         RunSource::Operator | RunSource::Local => "that does not stop this job",
-        RunSource::Deployment(_) => "such a minion leaves out a deployment that it gets late",
+        RunSource::Deployment(_) => "such a minion leaves out a queued apply that it gets late",
         RunSource::Automatic => "such a minion leaves out this job, unless it is a dry run",
     };
     Some(format!("{view}; {effect}"))

@@ -1,4 +1,4 @@
-//! Reads the saved commands.
+//! Reads the saved jobs.
 
 use crate::error::StoreError;
 use crate::table::saved_command;
@@ -6,14 +6,14 @@ use crate::tables::Tables;
 use saltern_model::saved_command::SavedCommand;
 
 impl Tables {
-    /// Returns the saved command `name`, if it exists.
+    /// Returns the saved job `name`, if it exists.
     ///
     /// Fails if the tables cannot be read.
     pub fn saved_command(&self, name: &str) -> Result<Option<SavedCommand>, StoreError> {
         self.read_checked(|live| saved_command::get(&live.kv, name))
     }
 
-    /// Returns all saved commands, sorted by name.
+    /// Returns all saved jobs, sorted by name.
     ///
     /// Fails if the tables cannot be read.
     pub fn saved_commands(&self) -> Result<Vec<SavedCommand>, StoreError> {

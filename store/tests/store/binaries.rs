@@ -130,7 +130,7 @@ fn a_further_upload_removes_the_oldest_binary_but_an_open_job_can_still_fetch_it
         let listed = replica.tables.binaries().into_iter().map(|binary| binary.sha256);
         assert_eq!(Vec::from_iter(listed), Vec::from_iter((2..=newest).rev().map(id)));
         assert!(replica.tables.is_usable(TREE, commit(1)));
-        assert_refused(replica.run(late), "not found; list the uploaded ones with");
+        assert_refused(replica.run(late), "not found; see `saltern minion binaries list`");
 
         replica.run(record_return(1, return_parts(jid, &outcome("done", true)))).unwrap();
         replica.run(Command::Tick).unwrap();

@@ -235,11 +235,11 @@ fn refused_commands_of_webhooks_name_their_remedy() {
     for (command, expected) in [
         (create_webhook("ci", 0, false), "already exists; choose another name, or pass --replace"),
         (create_webhook("ci", 7, true), "key was rotated at the same time; run the command again"),
-        (create_webhook("cd", 0, false), "webhooks; delete unused ones with `saltern webhook"),
+        (create_webhook("cd", 0, false), "delete unused ones with `saltern event webhook"),
         (create_with_prefix("cd", "salt/ci/cd", 0, false), "so one sender could imitate the other"),
         (create_with_prefix("ci", "salt/hook-1", 0, true), "overlaps salt/hook-1 of webhook"),
         (deliver(1, "a"), "was replaced while the request was on its way; send it again"),
-        (delete, "webhook cd not found; see `saltern webhook list`"),
+        (delete, "webhook cd not found; see `saltern event webhook list`"),
     ] {
         let message = replica.run(command).unwrap_err().to_string();
         assert!(message.contains(expected), "{message}");

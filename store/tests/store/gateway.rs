@@ -228,7 +228,7 @@ fn an_adopted_host_switches_both_ways_and_no_job_goes_to_both_minions() {
     let mut replica = cluster();
     let error = replica.run(switch(MinionKind::Native, false)).unwrap_err().to_string();
     assert!(
-        error.contains("minion to switch to, because `saltern minion adopt` has not adopted it")
+        error.contains("minion to switch to, because `saltern migrate adopt` has not adopted it")
     );
     assert!(replica.run(park("db")).is_err(), "the key belongs to another minion");
     replica.run(report_grains("web", 1, "Debian")).unwrap();

@@ -1,4 +1,4 @@
-//! Tests of the saved commands in the replicated state.
+//! Tests of the saved jobs in the replicated state.
 
 use crate::wording::refusal_kind;
 use crate::world::{TestReplica, TestStorage, bootstrap_at};
@@ -67,10 +67,10 @@ fn refused_changes_of_saved_commands_name_their_remedy() {
     }
 
     for (command, expected) in [
-        (save("c0", "w", false), "a saved command is already called c0; choose another name"),
-        (save("more", "w", true), "saved commands; delete unused ones with `saltern command"),
-        (save("a b", "w", false), "invalid name of a saved command"),
-        (delete("more"), "saved command more not found; see `saltern command list`"),
+        (save("c0", "w", false), "a saved job is already called c0; choose another name"),
+        (save("more", "w", true), "saved jobs; delete unused ones with `saltern job saved"),
+        (save("a b", "w", false), "invalid name of a saved job"),
+        (delete("more"), "saved job more not found; see `saltern job saved list`"),
     ] {
         let message = replica.run(command).unwrap_err().to_string();
         assert!(message.contains(expected), "{message}");

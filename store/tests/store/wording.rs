@@ -195,7 +195,7 @@ fn refusals_and_reasons_are_shown_with_their_values() {
     for expected in [
         "did not succeed: stopped before its first step: token ",
         "no wave needs an approval now",
-        "are invalid; see `saltern rollout start --help`",
+        "are invalid; see `saltern apply --help`",
         "invalid enrolment: the number of secrets is 0",
         "the length of the grain name in bytes is 0",
         "for web*: 1 values of the grain ",

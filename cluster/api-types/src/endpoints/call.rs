@@ -65,12 +65,12 @@ impl<R> Call<R> {
         Self { encoded: self.encoded.map(|call| call.with_parameter("consistent", "true")), ..self }
     }
 
-    /// Demands a response from a master that has applied the log up to `revision`.
+    /// Demands a response from a master that has applied the log up to `log_index`.
     #[must_use]
-    pub fn at_least(self, revision: LogIndex) -> Self {
-        let revision = revision.to_string();
+    pub fn at_least(self, log_index: LogIndex) -> Self {
+        let log_index = log_index.to_string();
         Self {
-            encoded: self.encoded.map(|call| call.with_parameter("revision", &revision)),
+            encoded: self.encoded.map(|call| call.with_parameter("log_index", &log_index)),
             ..self
         }
     }
@@ -146,8 +146,8 @@ fn cannot_encode(error: serde_json::Error) -> ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::endpoints::{Endpoint, ListHosts, ListJobs, ListKeys, PauseAutomation};
-    use crate::query::{HostQuery, JobListQuery};
+    use crate::endpoints::{Endpoint, ListJobs, ListKeys, ListMinions, PauseAutomation};
+    use crate::query::{JobListQuery, MinionQuery};
     use saltern_wire::target::TargetKind;
 
     fn target<R>(call: Call<R>) -> String {
@@ -156,14 +156,14 @@ mod tests {
 
     #[test]
     fn reserved_and_non_ascii_characters_are_escaped() {
-        let query = HostQuery {
+        let query = MinionQuery {
             target: Some("web* and G@os:é".into()),
             kind: Some(TargetKind::Compound),
-            ..HostQuery::default()
+            ..MinionQuery::default()
         };
         assert_eq!(
-            target(ListHosts.query(&query)),
-            "/v1/hosts?target=web%2A%20and%20G%40os%3A%C3%A9&kind=compound"
+            target(ListMinions.query(&query)),
+            "/v1/minions?target=web%2A%20and%20G%40os%3A%C3%A9&kind=compound"
         );
 
         let pause = PauseAutomation { id: "../a?b#c".into() };
@@ -177,6 +177,6 @@ mod tests {
             target(ListJobs.query(&query).consistent()),
             "/v1/jobs?limit=5&active=true&failed=false&consistent=true"
         );
-        assert_eq!(target(ListKeys.at_least(LogIndex(7))), "/v1/keys?revision=7");
+        assert_eq!(target(ListKeys.at_least(LogIndex(7))), "/v1/keys?log_index=7");
     }
 }

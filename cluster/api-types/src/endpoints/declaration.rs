@@ -71,11 +71,11 @@ pub trait Endpoint: Sized {
     }
 
     /// Returns the call without a query or a body, changed by [`Call::at_least`].
-    fn at_least(self, revision: LogIndex) -> Call<Self::Response>
+    fn at_least(self, log_index: LogIndex) -> Call<Self::Response>
     where
         Self: Into<Call<Self::Response>>,
     {
-        self.into().at_least(revision)
+        self.into().at_least(log_index)
     }
 
     /// Returns the call without a query or a body, changed by [`Call::undecoded`].

@@ -39,21 +39,21 @@ use crate::gateway::{
     GatewayKeyChange, GatewayKeyView, GatewayView, ImportGatewayKey, ImportMinionKeys, InitGateway,
     KeyImportOutcome,
 };
-use crate::host::{HostPage, HostView, TargetGroup};
 use crate::live::OutputEvent;
 use crate::login::{EndedLogin, LoginMethods, LoginRequest, NewLogin};
 use crate::member::{
     DiscardRow, LevelChange, LevelRequest, MemberRequest, MemberResponse, SecretsView,
     TransferRequest, TransferResponse,
 };
+use crate::minion::TargetGroup;
 use crate::moves::{MoveRequest, MoveResponse};
 use crate::obstacle::{ObstacleQuery, ObstacleReport};
 use crate::orchestration::OrchestrationPage;
-use crate::pillar::{PillarReport, PillarView, SecretName, SetSecret};
+use crate::pillar::{PillarReport, PillarView, SetSecret};
 use crate::query::{
     AuditQuery, BinaryQuery, DiffQuery, EnvironmentQuery, EventHistoryQuery, EventStreamQuery,
-    FileListQuery, FileQuery, ForecastQuery, GroupQuery, HostGraphQuery, HostQuery,
-    HostRevisionsQuery, JobHistoryQuery, JobListQuery, MineQuery, OperationQuery,
+    FileListQuery, FileQuery, ForecastQuery, GroupQuery, HostGraphQuery, JobHistoryQuery,
+    JobListQuery, MineQuery, MinionQuery, MinionRevisionsQuery, OperationQuery,
     OrchestrationListQuery, OrchestrationQuery, PillarQuery, PushQuery, ReactionsQuery,
     ReadinessQuery, ReturnsQuery, RollbackQuery, RolloutListQuery, RolloutQuery, RunnerQuery,
     SubmitQuery, TopQuery,
@@ -62,7 +62,7 @@ use crate::reactor::{
     AutomationChanges, AutomationList, AutomationView, EventReport, PushAutomationsRequest,
     RetryReactionRequest, TryRuleRequest,
 };
-use crate::revisions::{HostRevisionsPage, RevisionSummary};
+use crate::revisions::{MinionRevisionsPage, RevisionSummary};
 use crate::statistics::{GroupStatistics, HostStatistics, Ranking};
 use crate::{
     Answer, AuditPage, ClusterStatus, ClusterWarning, DeviceLogin, DevicePoll, DevicePollRequest,
@@ -222,39 +222,33 @@ declare! {
     /// List each minion's drift according to its latest plan.
     ListDrift = GET "/v1/drift" -> Answer<Vec<Drift>>;
 
-    // Minions, hosts and their statistics
+    // Minions, and the statistics of their hosts
 
     /// List the values that minions have published to the mine.
     ListMine = GET "/v1/mine" query(MineQuery) -> Answer<Vec<MineEntry>>;
 
-    /// List accepted minions and their connection status.
-    ListMinions = GET "/v1/minions" -> Answer<MinionList>;
+    /// List the accepted minions with their health and their connections, and count them.
+    ListMinions = GET "/v1/minions" query(MinionQuery) -> Answer<MinionList>;
 
-    /// Get a minion with its grains.
+    /// Get a minion with its health, its connection and its grains.
     ShowMinion { id: MinionId } = GET "/v1/minions/{id}" -> Answer<MinionView>;
 
-    /// List hosts with their conditions, and count them.
-    ListHosts = GET "/v1/hosts" query(HostQuery) -> Answer<HostPage>;
+    /// List a minion's recent state runs.
+    ListStateRuns { id: MinionId } = GET "/v1/minions/{id}/state-runs" -> Answer<Vec<StateRun>>;
 
-    /// Get the health of a host.
-    ShowHost { id: MinionId } = GET "/v1/hosts/{id}" -> Answer<HostView>;
-
-    /// List a host's recent state runs.
-    ListStateRuns { id: MinionId } = GET "/v1/hosts/{id}/state-runs" -> Answer<Vec<StateRun>>;
-
-    /// List the recent changes to a host's grains.
-    ListGrainChanges { id: MinionId } = GET "/v1/hosts/{id}/grain-changes"
+    /// List the recent changes to a minion's grains.
+    ListGrainChanges { id: MinionId } = GET "/v1/minions/{id}/grain-changes"
         -> Answer<Vec<GrainChange>>;
 
-    /// List the last good revisions of hosts, or the hosts that lack a revision.
-    ListHostRevisions = GET "/v1/host-revisions" query(HostRevisionsQuery)
-        -> Answer<HostRevisionsPage>;
+    /// List the last good revisions of minions, or the minions that lack a revision.
+    ListMinionRevisions = GET "/v1/minion-revisions" query(MinionRevisionsQuery)
+        -> Answer<MinionRevisionsPage>;
 
-    /// Download the list of hosts as CSV.
-    DownloadInventoryCsv = GET "/v1/inventory.csv" query(HostQuery) -> Download<Csv>;
+    /// Download the list of minions as CSV.
+    DownloadInventoryCsv = GET "/v1/inventory.csv" query(MinionQuery) -> Download<Csv>;
 
-    /// Download the list of hosts as JSON.
-    DownloadInventoryJson = GET "/v1/inventory.json" query(HostQuery) -> Download<Json>;
+    /// Download the list of minions as JSON.
+    DownloadInventoryJson = GET "/v1/inventory.json" query(MinionQuery) -> Download<Json>;
 
     /// List the hosts for Prometheus to scrape.
     ListScrapeTargets = GET "/v1/discovery" -> Plain<Vec<TargetGroup>>;
@@ -298,7 +292,7 @@ declare! {
     KillOrchestration { jid: JobId } = POST "/v1/orchestrations/{jid}/kill"
         -> Answer<OrchestrationSummary>;
 
-    // Minion binaries and saved commands
+    // Minion binaries and saved jobs
 
     /// List the minion binaries for upgrades.
     ListBinaries = GET "/v1/binaries" -> Answer<Vec<BinaryView>>;
@@ -310,17 +304,17 @@ declare! {
     /// Remove a minion binary.
     RemoveBinary { sha256: BinaryId } = DELETE "/v1/binaries/{sha256}" -> Answer<BinaryId>;
 
-    /// List the saved commands.
-    ListCommands = GET "/v1/commands" -> Answer<Vec<SavedCommand>>;
+    /// List the saved jobs.
+    ListSavedJobs = GET "/v1/saved-jobs" -> Answer<Vec<SavedCommand>>;
 
-    /// Save a command.
-    SaveCommand = POST "/v1/commands" body(SaveCommandRequest) -> Answer<String>;
+    /// Save a job under a name.
+    SaveJob = POST "/v1/saved-jobs" body(SaveCommandRequest) -> Answer<String>;
 
-    /// Get a saved command.
-    ShowCommand { name: String } = GET "/v1/commands/{name}" -> Answer<SavedCommand>;
+    /// Get a saved job.
+    ShowSavedJob { name: String } = GET "/v1/saved-jobs/{name}" -> Answer<SavedCommand>;
 
-    /// Delete a saved command.
-    DeleteCommand { name: String } = DELETE "/v1/commands/{name}" -> Answer<String>;
+    /// Delete a saved job.
+    DeleteSavedJob { name: String } = DELETE "/v1/saved-jobs/{name}" -> Answer<String>;
 
     // Freezes and maintenance windows
 
@@ -414,7 +408,7 @@ declare! {
     StoreSecret = POST "/v1/secrets" body(SetSecret) -> Answer<SecretRecord>;
 
     /// Delete a secret.
-    DeleteSecret = POST "/v1/secrets/delete" body(SecretName) -> Answer<SecretName>;
+    DeleteSecret { name: String } = DELETE "/v1/secrets/{name}" -> Answer<String>;
 
     // The file and pillar trees
 
@@ -424,7 +418,7 @@ declare! {
     /// List the usable revisions of an environment.
     ListRevisions = GET "/v1/files/log" query(EnvironmentQuery) -> Answer<Vec<FileRevision>>;
 
-    /// List the usable revisions of an environment with their hosts and changed files.
+    /// List the usable revisions of an environment with their minions and changed files.
     SummarizeRevisions = GET "/v1/files/summaries" query(EnvironmentQuery)
         -> Answer<Vec<RevisionSummary>>;
 
@@ -504,13 +498,13 @@ declare! {
     ResetSchedule { id: String } = POST "/v1/automations/{id}/reset" -> Answer<AutomationView>;
 
     /// Get the definitions of automations.
-    ExportAutomations = GET "/v1/reactor/config" -> Answer<Value>;
+    ExportAutomations = GET "/v1/automation-definitions" -> Answer<Value>;
 
     /// List the rules that have to name their senders.
-    ListRuleWarnings = GET "/v1/reactor/warnings" -> Answer<Vec<ClusterWarning>>;
+    ListRuleWarnings = GET "/v1/automation-warnings" -> Answer<Vec<ClusterWarning>>;
 
     /// Try a rule against past events without running anything.
-    TryRule = POST "/v1/reactor/try" body(TryRuleRequest) -> Answer<Vec<Trial>>;
+    TryRule = POST "/v1/automation-trials" body(TryRuleRequest) -> Answer<Vec<Trial>>;
 
     /// Get an event, and why each rule did or did not react to it.
     ExplainEvent { id: Cursor } = GET "/v1/events/{id}" -> Answer<EventReport>;
@@ -617,7 +611,7 @@ declare! {
     // Backups
 
     /// Download a backup of the cluster.
-    DownloadSnapshot = GET "/v1/snapshot" -> Download<Binary>;
+    DownloadBackup = GET "/v1/backup" -> Download<Binary>;
 }
 
 declare! {

@@ -380,13 +380,15 @@ impl Authenticator {
         {
             return Err(denied(format!(
                 "the login of {} expired at {}; sign in again, for example with `saltern login`",
-                record.name, login.expires
+                record.name,
+                login.expires.to_the_second()
             )));
         }
         if now >= record.expires {
             let message = format!(
                 "API token {id} ({}) expired at {}; ask an admin for a new one",
-                record.name, record.expires
+                record.name,
+                record.expires.to_the_second()
             );
             return Err(denied(message));
         }

@@ -248,7 +248,7 @@ fn consensus_and_command_errors_map_to_api_codes_and_exit_codes() {
         (ProposeError::Busy.into(), ApiErrorCode::Busy, 75),
         (ProposeError::Stopped.into(), ApiErrorCode::NoQuorum, 75),
         (CommandError::from(JobRefusal::BatchedDeployment).into(), ApiErrorCode::Invalid, 64),
-        (CommandError::from(MinionRefusal::NotFrozen).into(), ApiErrorCode::NotFound, 1),
+        (CommandError::from(MinionRefusal::NotFrozen).into(), ApiErrorCode::NotFound, 2),
         (CommandError::NoTargets.into(), ApiErrorCode::NoMatch, 2),
         (CommandError::from(JobRefusal::ScheduledRunOutdated).into(), ApiErrorCode::Conflict, 1),
         (CommandError::from(JobRefusal::NoRoomForScheduledRun).into(), ApiErrorCode::Busy, 75),

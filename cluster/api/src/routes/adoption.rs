@@ -1,4 +1,4 @@
-//! Routes with which `saltern minion adopt` changes the key of a host. Both require the admin role.
+//! Routes with which `saltern migrate adopt` changes the key of a host. Both are for admins.
 
 use super::{Api, ApiResult};
 use crate::http::{JsonBody, Operator, PathPart};

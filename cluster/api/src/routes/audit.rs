@@ -91,6 +91,7 @@ pub async fn list(
             query.actor.as_ref().is_none_or(|actor| entry.actor == *actor)
                 && action.as_ref().is_none_or(|action| action.matches(&entry.action))
                 && query.via.is_none_or(|via| entry.via.0 == via)
+                && query.since.is_none_or(|since| entry.time >= since)
                 && query
                     .within_ms
                     .is_none_or(|within| now.since(entry.time) <= Duration::from_millis(within))

@@ -22,6 +22,7 @@ use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord};
 use saltern_model::automation::schedule::seal_definition;
 use saltern_model::automation::window::WindowView;
 use saltern_model::automation::{self, Automation, AutomationId, Definition, DefinitionKind};
+use saltern_model::freeze::name_some;
 use saltern_store::Tables;
 use saltern_store::command::{AutomationCommand, Command};
 use saltern_wire::Value;
@@ -92,13 +93,13 @@ pub async fn windows(
     .await
 }
 
-/// Handles `GET /v1/reactor/config`: returns the definitions in the format of a push.
+/// Handles `GET /v1/automation-definitions`: returns the definitions in the format of a push.
 pub async fn export(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<Value> {
     api.read(|api, tables| Ok(automation::to_config(&opened(api, pushed_definitions(tables))?)))
         .await
 }
 
-/// Handles `GET /v1/reactor/warnings`: returns a warning for each rule that has to name its
+/// Handles `GET /v1/automation-warnings`: returns a warning for each rule that has to name its
 /// senders. It reads the reaction files, which is too slow for the cluster's status.
 pub async fn warnings(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<Vec<ClusterWarning>> {
     let definitions = pushed_definitions(api.consensus.tables());
@@ -262,7 +263,8 @@ pub async fn retry(
     Ok(api.answer(record))
 }
 
-/// Handles `POST /v1/reactor/try`: returns what a rule would do about past events. Nothing runs.
+/// Handles `POST /v1/automation-trials`: returns what a rule would do about past events, and runs
+/// nothing.
 pub async fn try_rule(
     State(api): State<Arc<Api>>,
     _: Fresh,
@@ -453,6 +455,7 @@ fn select_rule(
 ) -> Result<Definition, HttpError> {
     definitions.retain(|definition| is_rule(&definition.kind));
     let count = definitions.len();
+    let names = name_some(&Vec::from_iter(definitions.iter().map(|rule| &rule.id.0)));
 
     match name {
         Some(name) => definitions.into_iter().find(|rule| rule.id == *name).ok_or_else(|| {
@@ -464,7 +467,10 @@ fn select_rule(
             HttpError::new(ApiErrorCode::NotFound, message)
         }),
         None => definitions.pop().filter(|_| count == 1).ok_or_else(|| {
-            let message = format!("the definitions have {count} rules; name the rule to try");
+            let message = match count {
+                0 => "the definitions have no rule to try".to_owned(),
+                _ => format!("the definitions have {count} rules; name the rule to try: {names}"),
+            };
             HttpError::new(ApiErrorCode::Invalid, message)
         }),
     }
@@ -527,7 +533,7 @@ mod tests {
             select_rule(two.clone(), name.as_ref()).expect_err("no single rule").0.message
         };
 
-        assert!(refusal(None).contains("have 2 rules; name the rule to try"));
+        assert!(refusal(None).contains("have 2 rules; name the rule to try: a, b"));
         assert!(refusal(Some("c")).contains("the definitions have no rule named \"c\""));
         assert_eq!(select_rule(two[..1].to_vec(), None).as_ref(), Ok(&two[0]));
     }

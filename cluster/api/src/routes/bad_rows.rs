@@ -6,7 +6,7 @@ use crate::routes::extract::ClientRequestId;
 use axum::Extension;
 use axum::extract::State;
 use saltern_api_types::member::DiscardRow;
-use saltern_api_types::{ApiErrorCode, ClusterWarning};
+use saltern_api_types::{ApiErrorCode, ClusterWarning, Resource};
 use saltern_model::access::Role;
 use saltern_store::bad_row::{BadRow, InvalidRowId, RowId};
 use saltern_store::command::Command;
@@ -59,6 +59,7 @@ pub(super) fn warnings(
     let warning = |subject: String, text: String, remedy: String| ClusterWarning {
         check: "rows".into(),
         subject,
+        about: Some(Resource::Masters),
         text,
         remedy,
         is_error: true,

@@ -1,7 +1,7 @@
 //! The operator's own TLS certificates on this master: reloads them, and warns about them.
 
 use super::Api;
-use saltern_api_types::ClusterWarning;
+use saltern_api_types::{ClusterWarning, Resource};
 use saltern_consensus::pki::reloading::ReloadingCertificate;
 use saltern_wire::LogicalTime;
 use std::sync::Arc;
@@ -48,6 +48,7 @@ pub(super) fn warnings(api: &Api) -> Vec<ClusterWarning> {
         warnings.push(ClusterWarning {
             check: "certificates".into(),
             subject: api.credentials.name.clone(),
+            about: Some(Resource::Master(api.credentials.name.clone())),
             text,
             remedy: remedy.into(),
             is_error,
@@ -65,7 +66,8 @@ pub(super) fn warnings(api: &Api) -> Vec<ClusterWarning> {
         if expires.since(now) < EXPIRY_WARNING {
             let verb = if expires < now { "expired" } else { "expires" };
             let path = certificate.path().display();
-            let text = format!("the TLS certificate from {path} {verb} at {expires}");
+            let time = expires.to_the_second();
+            let text = format!("the TLS certificate from {path} {verb} at {time}");
             warn(text, "renew it; the master reloads the files without a restart", expires < now);
         }
     }

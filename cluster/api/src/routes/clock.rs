@@ -6,8 +6,8 @@ use super::{Api, ApiResult};
 use crate::http::{JsonBody, Operator};
 use axum::Extension;
 use axum::extract::State;
-use saltern_api_types::ClusterWarning;
 use saltern_api_types::clock::{ClockStatus, ConfirmClockRequest};
+use saltern_api_types::{ClusterWarning, Resource};
 use saltern_store::clock::{ClockCommand, DOWNTIME_MAX};
 use saltern_store::command::Command;
 use saltern_wire::cast;
@@ -52,6 +52,7 @@ pub(super) fn warning(status: ClockStatus) -> Option<ClusterWarning> {
     let warn = |text, remedy: &str, is_error| ClusterWarning {
         check: "clock".into(),
         subject: "cluster".into(),
+        about: Some(Resource::Masters),
         text,
         remedy: remedy.into(),
         is_error,
@@ -59,9 +60,10 @@ pub(super) fn warning(status: ClockStatus) -> Option<ClusterWarning> {
 
     if let Some(jump_ms) = jump_ms {
         let text = format!(
-            "the masters' clocks have jumped {} ahead of the cluster's time, {time}; older tokens \
-             and waiting jobs may be suspended",
-            human_millis(jump_ms)
+            "the masters' clocks have jumped {} ahead of the cluster's time, {}; older tokens and \
+             waiting jobs may be suspended",
+            human_millis(jump_ms),
+            time.to_the_second()
         );
         let remedy = "if the clocks are wrong, correct them; if the cluster was really off for \
                       that long, run `saltern cluster confirm-clock`";
@@ -76,8 +78,9 @@ pub(super) fn warning(status: ClockStatus) -> Option<ClusterWarning> {
 
     let direction = if clocks > time { "ahead of" } else { "behind" };
     let text = format!(
-        "the masters' clocks are {} {direction} the cluster's time, {time}",
-        human(distance)
+        "the masters' clocks are {} {direction} the cluster's time, {}",
+        human(distance),
+        time.to_the_second()
     );
     if distance > DOWNTIME_MAX && clocks < time {
         let remedy = "correct the clocks; if they are right, restore a backup from before the \

@@ -48,9 +48,16 @@ pub async fn list(
 
 /// Fails with `Invalid` if `query` has several starting points or an invalid limit.
 fn check_query(query: &EventHistoryQuery) -> Result<(), HttpError> {
-    let starts = [query.before.is_some(), query.after.is_some(), query.since_ms.is_some()];
+    let starts = [
+        query.before.is_some(),
+        query.after.is_some(),
+        query.since.is_some(),
+        query.since_ms.is_some(),
+    ];
     if starts.into_iter().filter(|is_given| *is_given).count() > 1 {
-        return Err(invalid("specify only one of `before`, `after` and `since_ms`".into()));
+        return Err(invalid(
+            "specify only one of `before`, `after`, `since` and `since_ms`".into(),
+        ));
     }
     if let Some(limit) = query.limit.filter(|limit| !(1..=HISTORY_EVENTS_MAX).contains(limit)) {
         return Err(invalid(format!(
@@ -68,12 +75,12 @@ fn read(
     now: LogicalTime,
 ) -> Result<EventHistory, HttpError> {
     let limit = query.limit.unwrap_or(EVENTS_DEFAULT);
-    let after = match query.since_ms {
-        Some(age_ms) => {
-            let age_micros = cast::micros(Duration::from_millis(age_ms));
-            let since = LogicalTime::from_unix_micros(now.unix_micros().saturating_sub(age_micros));
-            Some(tables.event_cursor_at(since)?)
-        }
+    let ago = |age_ms| {
+        let age_micros = cast::micros(Duration::from_millis(age_ms));
+        LogicalTime::from_unix_micros(now.unix_micros().saturating_sub(age_micros))
+    };
+    let after = match query.since_ms.map(ago).or(query.since) {
+        Some(since) => Some(tables.event_cursor_at(since)?),
         None => query.after,
     };
 
@@ -216,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_search_by_age_lists_the_recent_events_oldest_first() {
+    fn a_search_by_age_or_time_lists_the_recent_events_oldest_first() {
         let consensus = MemoryReplica::bootstrap(1).remove(0);
         for tag in ["old", "new/1", "new/2"] {
             let command = EventCommand::Send { tag: tag.into(), data: json!({}).into() };
@@ -227,11 +234,14 @@ mod tests {
         let first = tables.events_before(None, 9, &|tag| tag == "new/1").expect("readable");
 
         let now = LogicalTime::from_unix_micros(first.events[0].time.unix_micros() + 5000);
-        let query = EventHistoryQuery { since_ms: Some(5), ..EventHistoryQuery::default() };
-        let page = read(tables, &Operator::local_admin("ops"), &query, now).expect("readable");
+        let by_age = EventHistoryQuery { since_ms: Some(5), ..EventHistoryQuery::default() };
+        let since = Some(first.events[0].time);
+        for query in [by_age, EventHistoryQuery { since, ..EventHistoryQuery::default() }] {
+            let page = read(tables, &Operator::local_admin("ops"), &query, now).expect("readable");
 
-        let tags: Vec<&str> = page.events.iter().map(|event| event.tag.as_str()).collect();
-        assert_eq!((tags, page.next, page.gap), (vec!["new/1", "new/2"], None, false));
+            let tags: Vec<&str> = page.events.iter().map(|event| event.tag.as_str()).collect();
+            assert_eq!((tags, page.next, page.gap), (vec!["new/1", "new/2"], None, false));
+        }
     }
 
     #[test]
@@ -240,7 +250,7 @@ mod tests {
         for (query, expected) in [
             (
                 EventHistoryQuery { before: start, after: start, ..EventHistoryQuery::default() },
-                "specify only one of `before`, `after` and `since_ms`",
+                "specify only one of `before`, `after`, `since` and `since_ms`",
             ),
             (
                 EventHistoryQuery { limit: Some(0), ..EventHistoryQuery::default() },

@@ -112,7 +112,7 @@ impl FromRequestParts<Arc<Api>> for ClientRequestId {
     }
 }
 
-/// Proof that this master's tables are as fresh as the query parameters `revision=N` and
+/// Proof that this master's tables are as fresh as the query parameters `log_index=N` and
 /// `consistent=true` require. Extracting this value waits until they are.
 pub struct Fresh(());
 
@@ -128,7 +128,7 @@ impl Fresh {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 pub struct FreshnessQuery {
     /// Wait until this master has applied at least this log index before responding.
-    revision: Option<u64>,
+    log_index: Option<u64>,
     /// Respond only after a majority of masters has confirmed that this master's data is current.
     #[serde(default)]
     consistent: bool,
@@ -138,9 +138,9 @@ impl FromRequestParts<Arc<Api>> for Fresh {
     type Rejection = HttpError;
 
     /// Waits until this master's state is as recent as the query parameters `consistent=true` and
-    /// `revision=N` (a log index) demand. Without them, returns at once.
+    /// `log_index=N` demand. Without them, returns at once.
     ///
-    /// Fails if no majority confirms a consistent read, or if the revision is not applied in time.
+    /// Fails if no majority confirms a consistent read, or if the index is not applied in time.
     async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, HttpError> {
         let Query(query) = Query::<FreshnessQuery>::from_request_parts(parts, api).await?;
 
@@ -157,11 +157,11 @@ impl FromRequestParts<Arc<Api>> for Fresh {
             }
         }
 
-        // Wait until this master has applied the revision that the client requires.
-        if let Some(revision) = query.revision {
+        // Wait until this master has applied the log index that the client requires.
+        if let Some(log_index) = query.log_index {
             match api
                 .consensus
-                .wait_until_applied(LogIndex(revision), FRESH_TIMEOUT.min(api.time_left()))
+                .wait_until_applied(LogIndex(log_index), FRESH_TIMEOUT.min(api.time_left()))
                 .await
             {
                 Ok(()) => {}
@@ -173,7 +173,7 @@ impl FromRequestParts<Arc<Api>> for Fresh {
                     | ProposeError::NoDiskSpace(_)
                     | ProposeError::OverQuota(_),
                 ) => {
-                    return Err(lagging_error(api, revision));
+                    return Err(lagging_error(api, log_index));
                 }
                 Err(stopped @ ProposeError::Stopped) => return Err(stopped.into()),
             }
@@ -204,14 +204,14 @@ fn unconfirmed_error(error: ProposeError) -> HttpError {
     }
 }
 
-/// Builds the HTTP error for a read whose required `revision` this master did not apply in time.
-fn lagging_error(api: &Api, revision: u64) -> HttpError {
+/// Builds the HTTP error for a read whose required `log_index` this master did not apply in time.
+fn lagging_error(api: &Api, log_index: u64) -> HttpError {
     let code =
         if api.consensus.quorum().fresh { ApiErrorCode::Busy } else { ApiErrorCode::NoQuorum };
 
     let message = format!(
         "this master has applied log index {} and did not reach the requested log index \
-         {revision} within {} s; try again, or use another master",
+         {log_index} within {} s; try again, or use another master",
         api.consensus.revision(),
         FRESH_TIMEOUT.as_secs()
     );

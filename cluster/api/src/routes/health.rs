@@ -138,7 +138,7 @@ fn gateway_check(ports: &GatewayPorts) -> ReadinessCheck {
     };
     let failure = (!is_ready).then(|| {
         format!(
-            "the ports for stock minions are closed ({}); see `saltern gateway status`",
+            "the ports for stock minions are closed ({}); see `saltern cluster gateway status`",
             ports.state
         )
     });
@@ -163,12 +163,12 @@ pub async fn metrics(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
 ) -> Response {
-    let (statuses, hosts, stalled) = tokio::join!(
+    let (statuses, minions, stalled) = tokio::join!(
         super::metrics::automation_statuses(&api),
-        super::metrics::count_hosts(&api),
+        super::metrics::count_minions(&api),
         super::metrics::find_stalled_work(&api, operator.scope.clone())
     );
-    match api.metrics.render(&api, &operator.scope, &statuses, hosts, stalled.as_ref()) {
+    match api.metrics.render(&api, &operator.scope, &statuses, minions, stalled.as_ref()) {
         Ok(text) => {
             let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
             ([(header::CONTENT_TYPE, kind)], text).into_response()

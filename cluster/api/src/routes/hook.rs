@@ -255,7 +255,7 @@ fn event_data(headers: &HeaderMap, query: &str, body: &[u8]) -> Result<Value, Ht
 
 fn denied() -> HttpError {
     let message = "unknown webhook, or wrong secret or signature; compare the URL and the kind of \
-                   sender with `saltern webhook list`";
+                   sender with `saltern event webhook list`";
     let mut error = HttpError::new(ApiErrorCode::Denied, message);
 
     // The general advice is to send an API token, which a webhook does not accept.
@@ -266,7 +266,7 @@ fn denied() -> HttpError {
 fn unreadable(name: &str) -> HttpError {
     let message = format!(
         "cannot decrypt the secret of webhook {name}, which can happen after a restore without the \
-         root key; give it a new secret with `saltern webhook create {name} --replace`"
+         root key; give it a new secret with `saltern event webhook create {name} --replace`"
     );
     HttpError::new(ApiErrorCode::Internal, message)
 }

@@ -1,19 +1,18 @@
-//! Routes that export the list of hosts as a file, in CSV or JSON.
+//! Routes that export the list of minions as a file, in CSV or JSON.
 //!
 //! Minions choose their grains and error messages, and a spreadsheet runs a cell that looks like a
 //! formula. Such cells therefore get a leading apostrophe in CSV.
 
 use super::Api;
 use super::extract::Fresh;
-use super::host;
+use super::minion;
 use crate::http::{HttpError, Operator, Query};
 use axum::Extension;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use saltern_api_types::ApiErrorCode;
-use saltern_api_types::host::HostView;
-use saltern_api_types::query::HostQuery;
+use saltern_api_types::query::MinionQuery;
+use saltern_api_types::{ApiErrorCode, MinionView};
 use saltern_model::host::StateRun;
 use saltern_wire::Value;
 use serde::Deserialize;
@@ -40,9 +39,9 @@ const COLUMNS: [&str; 13] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum InventoryFormat {
-    /// Comma-separated values, with a heading and one row for each host.
+    /// Comma-separated values, with a heading and one row for each minion.
     Csv,
-    /// A JSON array with one object for each host.
+    /// A JSON array with one object for each minion.
     Json,
 }
 
@@ -50,7 +49,7 @@ pub enum InventoryFormat {
 pub async fn as_csv(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    Query(query): Query<HostQuery>,
+    Query(query): Query<MinionQuery>,
     _: Fresh,
 ) -> Result<Response, HttpError> {
     download(&api, operator, query, InventoryFormat::Csv).await
@@ -60,30 +59,32 @@ pub async fn as_csv(
 pub async fn as_json(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    Query(query): Query<HostQuery>,
+    Query(query): Query<MinionQuery>,
     _: Fresh,
 ) -> Result<Response, HttpError> {
     download(&api, operator, query, InventoryFormat::Json).await
 }
 
-/// Returns the hosts that match `query` and that `operator` may read, as a file to save.
+/// Returns the minions that match `query` and that `operator` may read, as a file to save.
 ///
 /// Fails with `Invalid` if the target, the search or the grains are unusable, and with `Forbidden`
 /// if the target needs pillar that the operator may not read.
 pub async fn download(
     api: &Arc<Api>,
     operator: Operator,
-    query: HostQuery,
+    query: MinionQuery,
     format: InventoryFormat,
 ) -> Result<Response, HttpError> {
-    let grain_names = host::grain_names(&query)?;
-    let limit = query.limit.unwrap_or(u32::MAX);
-    let hosts = host::find(api, operator, query, limit).await?.0.value.hosts;
+    let grain_names = minion::grain_names(&query)?;
+
+    // Only a list with a limit has the versions of the minions that are offline.
+    let query = MinionQuery { limit: query.limit.or(Some(u32::MAX)), ..query };
+    let minions = minion::find(api, operator, query).await?.0.value.minions;
 
     let encoding = api.read_unpinned(move |_, _| {
         let encoded = match format {
-            InventoryFormat::Csv => encode_csv(&hosts, &grain_names),
-            InventoryFormat::Json => serde_json::to_vec(&hosts).map_err(std::io::Error::from),
+            InventoryFormat::Csv => encode_csv(&minions, &grain_names),
+            InventoryFormat::Json => serde_json::to_vec(&minions).map_err(std::io::Error::from),
         };
         encoded.map_err(|error| {
             let message = format!("cannot encode the inventory: {error}; this is a bug");
@@ -102,44 +103,45 @@ pub async fn download(
     Ok((headers, body).into_response())
 }
 
-fn encode_csv(hosts: &[HostView], grain_names: &[String]) -> std::io::Result<Vec<u8>> {
+fn encode_csv(minions: &[MinionView], grain_names: &[String]) -> std::io::Result<Vec<u8>> {
     let mut writer = csv::Writer::from_writer(Vec::new());
     let grain_columns = grain_names.iter().map(|name| format!("grains.{name}"));
     let headings = COLUMNS.into_iter().map(str::to_owned).chain(grain_columns);
     writer.write_record(headings.map(defuse))?;
 
-    for host in hosts {
-        let grains = grain_names.iter().map(|name| match host.grains.get(name) {
+    for minion in minions {
+        let grain = |name: &String| minion.grains.as_ref()?.get(name);
+        let grains = grain_names.iter().map(|name| match grain(name) {
             None | Some(Value::Null) => String::new(),
             Some(Value::String(text)) => text.clone(),
             Some(other) => other.to_string(),
         });
-        writer.write_record(cells(host).into_iter().chain(grains).map(defuse))?;
+        writer.write_record(cells(minion).into_iter().chain(grains).map(defuse))?;
     }
     writer.into_inner().map_err(csv::IntoInnerError::into_error)
 }
 
-/// Returns the values of [`COLUMNS`] for `host`.
-fn cells(host: &HostView) -> [String; COLUMNS.len()] {
-    let conditions: Vec<_> = host.conditions.iter().map(|condition| condition.as_str()).collect();
+/// Returns the values of [`COLUMNS`] for `minion`.
+fn cells(minion: &MinionView) -> [String; COLUMNS.len()] {
+    let conditions: Vec<_> = minion.conditions.iter().map(|condition| condition.as_str()).collect();
     let labels: Vec<_> =
-        host.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
-    let run = host.last_run.as_ref();
+        minion.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    let run = minion.last_run.as_ref();
 
     [
-        host.id.to_string(),
+        minion.id.to_string(),
         conditions.join(" "),
-        host.os.clone().unwrap_or_default(),
-        host.address.clone().unwrap_or_default(),
+        minion.os.clone().unwrap_or_default(),
+        minion.address.clone().unwrap_or_default(),
         labels.join(" "),
-        host.master.clone().unwrap_or_default(),
-        host.version.clone().unwrap_or_default(),
+        minion.master.clone().unwrap_or_default(),
+        minion.version.clone().unwrap_or_default(),
         run.map(|run| run.time.to_string()).unwrap_or_default(),
         run.map(|run| run.jid.to_string()).unwrap_or_default(),
         run.map(StateRun::result).unwrap_or_default(),
-        host.failed_run.as_ref().and_then(|run| run.error.clone()).unwrap_or_default(),
-        host.drift.map_or(0, |drift| drift.states).to_string(),
-        host.low_disk.clone().unwrap_or_default(),
+        minion.failed_run.as_ref().and_then(|run| run.error.clone()).unwrap_or_default(),
+        minion.drift.map_or(0, |drift| drift.states).to_string(),
+        minion.low_disk.clone().unwrap_or_default(),
     ]
 }
 
@@ -160,15 +162,15 @@ mod tests {
 
     #[test]
     fn csv_quotes_its_cells_and_defuses_formulas() {
-        let host: HostView = serde_json::from_value(json!({
+        let minion: MinionView = serde_json::from_value(json!({
             "id": "web-1", "ordinal": 1, "conditions": ["offline", "frozen"],
             "presence": "disconnected", "os": "=cmd|' /C calc'!A0", "labels": {"role": "web"},
             "grains": {"ipv4": ["a", "b"], "offset": -5, "motd": "\u{1b}[2J\n", "gone": null},
         }))
-        .expect("a host");
+        .expect("a minion");
         let names = ["ipv4", "offset", "motd", "gone"].map(str::to_owned);
 
-        let text = String::from_utf8(encode_csv(&[host], &names).expect("CSV")).expect("UTF-8");
+        let text = String::from_utf8(encode_csv(&[minion], &names).expect("CSV")).expect("UTF-8");
 
         let (heading, row) = text.split_once('\n').expect("two lines");
         assert!(heading.ends_with(",low_disk,grains.ipv4,grains.offset,grains.motd,grains.gone"));

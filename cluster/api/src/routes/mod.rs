@@ -7,13 +7,12 @@
 //!   write ─▶ catch up ─▶ authentication, deadline ─▶ propose, wait until applied here ──▶ reply
 //! ```
 //!
-//! Every response carries a revision, which is the index of a log entry. The handlers keep these
-//! invariants:
+//! Every response carries a log index. The handlers keep these invariants:
 //!
-//! - A response's revision is never older than any data in it. A client that passes the revision to
+//! - A response's log index is never older than any data in it. A client that passes the index to
 //!   its next request therefore never reads older data.
-//! - A list shows the state at exactly its revision, so the events after that revision are all that
-//!   a client needs to keep the list current.
+//! - A list shows the state at exactly its log index, so the events after that index are all that a
+//!   client needs to keep the list current.
 //! - A write is decided on current data (`writes.rs`). A selection, such as a pattern of minion
 //!   keys, is resolved to exact names before anything is proposed.
 //! - A write that is retried with the same request id gets the result of the first attempt. The id
@@ -26,6 +25,7 @@ mod access;
 mod adoption;
 pub mod audit;
 pub mod automation;
+pub mod backup;
 mod bad_rows;
 mod binaries;
 mod certificates;
@@ -49,7 +49,6 @@ mod git;
 pub mod health;
 pub mod history;
 mod hook;
-pub mod host;
 pub mod inventory;
 pub mod job;
 pub mod job_control;
@@ -79,7 +78,6 @@ pub mod runner;
 pub mod saved_command;
 mod scrape;
 mod signature;
-pub mod snapshot;
 pub mod statistics;
 mod storage;
 mod table;
@@ -257,7 +255,7 @@ pub struct Api {
     configured_settings: saltern_model::settings::ConfiguredSettings,
 }
 
-/// The result of a handler: a JSON response with its revision, or an HTTP error.
+/// The result of a handler: a JSON response with its log index, or an HTTP error.
 pub type ApiResult<T> = Result<Json<Answer<T>>, HttpError>;
 
 impl Api {
@@ -372,30 +370,30 @@ impl Api {
         Ok(committed)
     }
 
-    /// Wraps the result of a write in a response that carries this master's current revision. The
+    /// Wraps the result of a write in a response that carries this master's current log index. The
     /// write must already have been applied on this master.
     pub fn answer<T>(&self, value: T) -> Json<Answer<T>> {
         self.answer_to(current_request().as_ref(), value)
     }
 
-    /// Wraps `value` in a response that carries this master's current revision (applied log index)
-    /// and how long it has been without a quorum. `context` is passed explicitly, so this also
-    /// works outside of the request's task.
+    /// Wraps `value` in a response that carries this master's current log index and how long it
+    /// has been without a quorum. `context` is passed explicitly, so this also works outside of
+    /// the request's task.
     fn answer_to<T>(&self, context: Option<&RequestContext>, value: T) -> Json<Answer<T>> {
         let tables = self.consensus.tables();
 
-        // Read the time before the revision, so that the time is never later than the revision.
+        // Read the time before the log index, so that the time is never later than that entry.
         let as_of = tables.time();
-        let revision = tables.revision();
+        let log_index = tables.revision();
 
         // A read that a majority confirmed for this very request is not stale, even if the leader
         // has been lost since.
         let confirmed = context.is_some_and(RequestContext::is_confirmed);
         let stale_ms = if confirmed { None } else { self.consensus.quorum().stale_ms };
-        Json(Answer { revision, as_of, stale_ms, master: self.credentials.name.clone(), value })
+        Json(Answer { log_index, as_of, stale_ms, master: self.credentials.name.clone(), value })
     }
 
-    /// Runs `read` on the tables at a single revision, and returns the result with that revision.
+    /// Runs `read` on the tables at a single log index, and returns the result with that index.
     /// Applying log entries may have to wait meanwhile (see [`Tables::at_one_revision`]).
     ///
     /// Fails if `read` fails, if the client has too many reads waiting, or if no read
@@ -406,16 +404,16 @@ impl Api {
         F: Fn(&Api, &Tables) -> Result<T, HttpError> + Send + 'static,
     {
         let exact = self.read_unpinned(move |api, tables| {
-            let (revision, (as_of, value)) =
+            let (log_index, (as_of, value)) =
                 tables.at_one_revision(|| (tables.time(), read(api, tables)));
-            Ok((revision, as_of, value?))
+            Ok((log_index, as_of, value?))
         });
-        let Json(Answer { value: (revision, as_of, value), stale_ms, master, .. }) = exact.await?;
-        Ok(Json(Answer { revision, as_of, stale_ms, master, value }))
+        let Json(Answer { value: (log_index, as_of, value), stale_ms, master, .. }) = exact.await?;
+        Ok(Json(Answer { log_index, as_of, stale_ms, master, value }))
     }
 
     /// Runs `read` on a blocking thread while log entries continue to be applied. Parts of the
-    /// result may therefore be older than the revision in the response.
+    /// result may therefore be older than the log index in the response.
     ///
     /// Use this for slow reads and for data that is not in the tables. Do not use it for a list
     /// that a client keeps current by following events.

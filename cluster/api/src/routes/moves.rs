@@ -247,6 +247,7 @@ fn move_status(
         ),
         (Presence::Connected | Presence::Disconnected, _) => match whereabouts.since {
             Some(since) => {
+                let since = since.to_the_second();
                 MoveStatus::Disconnected(format!("the minion has been disconnected since {since}"))
             }
             None => MoveStatus::Disconnected("the minion is not connected".into()),

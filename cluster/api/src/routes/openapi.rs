@@ -40,8 +40,8 @@ const ABOUT: &str = "The HTTP API of a Saltern cluster. Every master serves the 
                      Over HTTPS, authenticate with an API token as the bearer token. On the Unix \
                      socket, the master identifies the calling user unless you send a token. \
                      `x-saltern-role` is the minimum role that an operation requires.\n\n\
-                     JSON responses include `revision`, the last log index that the responding \
-                     master has applied. Pass it as the `revision` parameter of a later read to \
+                     JSON responses include `log_index`, the last log index that the responding \
+                     master has applied. Pass it as the `log_index` parameter of a later read to \
                      get data that is at least as recent, from any master.\n\n\
                      To retry a write safely, send the same request id in the `saltern-request` \
                      header. The master then returns the original result and does not repeat the \
@@ -50,7 +50,7 @@ const ABOUT: &str = "The HTTP API of a Saltern cluster. Every master serves the 
                      A request with an unknown query parameter is rejected.";
 
 /// The query parameters that every route accepts, because clients add them to all requests.
-const FRESHNESS_PARAMETERS: [&str; 2] = ["revision", "consistent"];
+const FRESHNESS_PARAMETERS: [&str; 2] = ["log_index", "consistent"];
 
 /// One API route: an HTTP method and a path, with its handler, access rule and documentation.
 pub(super) struct Route {
@@ -245,16 +245,17 @@ fn describe_path_parameter(path: &str) -> &'static str {
     match path.split('/').nth(2) {
         Some("automations") => "The name of the automation, with each `/` encoded as `%2F`.",
         Some("binaries") => "The SHA-256 of the minion binary, as 64 hexadecimal digits.",
-        Some("commands") => "The name of the saved command, with each `/` encoded as `%2F`.",
         Some("config") => "The name of the cluster setting.",
         Some("drills") => "The name of the drill report.",
         Some("enrolments") => "The id of the enrolment token or of the allowed grain value.",
         Some("events") => "The id of the event, such as `4711.0`.",
         Some("jobs") => "The id of the job.",
-        Some("hosts" | "minions") => "The id of the minion.",
+        Some("minions") => "The id of the minion.",
         Some("machines") => "The id of the operation on machines, which is a jid.",
         Some("orchestrations") => "The id of the orchestration, which is a jid.",
         Some("rollouts") => "The id of the rollout, which is a jid.",
+        Some("saved-jobs") => "The name of the saved job, with each `/` encoded as `%2F`.",
+        Some("secrets") => "The name of the secret, with each `/` encoded as `%2F`.",
         Some("tokens") => "The id or the name of the token.",
         Some("webhooks") => "The name of the webhook.",
         Some(_) | None => "",

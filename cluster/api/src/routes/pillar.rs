@@ -7,7 +7,7 @@ use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::State;
 use saltern_api_types::ApiErrorCode;
-use saltern_api_types::pillar::{PillarReport, PillarView, SecretName, SetSecret};
+use saltern_api_types::pillar::{PillarReport, PillarView, SetSecret};
 use saltern_api_types::query::PillarQuery;
 use saltern_consensus::pki::secrets::DataKeys;
 use saltern_model::label::{LabelChange, check_labels};
@@ -134,7 +134,7 @@ pub async fn set_secret(
     Ok(api.answer(stored.record))
 }
 
-/// Handles `POST /v1/secrets/delete`: deletes a secret and returns its name.
+/// Handles `DELETE /v1/secrets/{name}`: deletes a secret and returns its name.
 ///
 /// Fails with `Invalid` if the name is malformed. Also fails if the command is rejected or cannot
 /// be committed.
@@ -142,13 +142,13 @@ pub async fn delete_secret(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     request_id: ClientRequestId,
-    JsonBody(secret): JsonBody<SecretName>,
-) -> ApiResult<SecretName> {
-    check_word(WordKind::SecretName, &secret.name).map_err(invalid)?;
-    let request_id = request_id.bind(&api, &operator, "secret.delete", &secret.name)?;
-    let command = PillarCommand::DeleteSecret { name: secret.name.clone() };
+    PathPart(name): PathPart,
+) -> ApiResult<String> {
+    check_word(WordKind::SecretName, &name).map_err(invalid)?;
+    let request_id = request_id.bind(&api, &operator, "secret.delete", &name)?;
+    let command = PillarCommand::DeleteSecret { name: name.clone() };
     api.propose(&operator, Command::Pillar(command), request_id).await?.applied?;
-    Ok(api.answer(secret))
+    Ok(api.answer(name))
 }
 
 /// Validates and encrypts the value of a pillar secret.

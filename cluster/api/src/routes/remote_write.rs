@@ -1,6 +1,6 @@
 //! The warnings about remote write in the cluster's status, which `saltern doctor` shows.
 
-use saltern_api_types::ClusterWarning;
+use saltern_api_types::{ClusterWarning, Resource};
 use saltern_model::remote_write::{DropReason, RemoteWriteStatus};
 use saltern_wire::time::human;
 use std::time::Duration;
@@ -17,6 +17,7 @@ pub(super) fn warnings(master: &str, status: &RemoteWriteStatus) -> Vec<ClusterW
     let warning = |text: String, remedy: &str, is_error| ClusterWarning {
         check: "remote_write".into(),
         subject: master.into(),
+        about: Some(Resource::Master(master.into())),
         text,
         remedy: format!("{remedy}; {RUNBOOK}"),
         is_error,

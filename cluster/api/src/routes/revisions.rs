@@ -1,4 +1,4 @@
-//! Routes that show which revisions hosts are on, and which hosts lack one (ADR 127).
+//! Routes that show which revisions minions are on, and which minions lack one (ADR 127).
 
 use super::extract::Fresh;
 use super::{Api, ApiResult};
@@ -6,9 +6,9 @@ use crate::http::{HttpError, Operator, Query};
 use axum::Extension;
 use axum::extract::State;
 use saltern_api_types::ApiErrorCode;
-use saltern_api_types::query::{EnvironmentQuery, HostRevisionsQuery};
+use saltern_api_types::query::{EnvironmentQuery, MinionRevisionsQuery};
 use saltern_api_types::revisions::{
-    CURRENT_REVISION, GoodRunView, HostRevisions, HostRevisionsPage, LackedRevision,
+    CURRENT_REVISION, GoodRunView, LackedRevision, MinionRevisions, MinionRevisionsPage,
     RevisionStatus, RevisionSummary, RunRevision,
 };
 use saltern_model::environment::FileRevision;
@@ -23,11 +23,11 @@ use std::sync::Arc;
 /// The size of the records after which a page ends, in bytes. Minions choose these sizes.
 const PAGE_BYTES_MAX: usize = 4 << 20;
 
-/// The size that each host adds to a page besides its record, in bytes. It limits a page to about
-/// 4,000 hosts.
-const HOST_BYTES: usize = 1024;
+/// The size that each minion adds to a page besides its record, in bytes. It limits a page to about
+/// 4,000 minions.
+const MINION_BYTES: usize = 1024;
 
-/// The maximum length of the names of SLS in one query, in bytes. Each host may repeat them.
+/// The maximum length of the names of SLS in one query, in bytes. Each minion may repeat them.
 const SLS_BYTES_MAX: usize = 1024;
 
 /// The status of each revision that the cluster has, by tree and environment.
@@ -74,25 +74,25 @@ impl KnownRevisions {
     }
 }
 
-/// Handles `GET /v1/host-revisions`: returns one page of the last good revisions of the hosts that
-/// match the query and that the operator may read.
+/// Handles `GET /v1/minion-revisions`: returns one page of the last good revisions of the minions
+/// that match the query and that the operator may read.
 ///
 /// Fails with `Invalid` if the target or the SLS are unusable, with `NotFound` if the revision does
 /// not exist, and with `Forbidden` if the target needs pillar that the operator may not read.
-pub async fn of_hosts(
+pub async fn of_minions(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    Query(query): Query<HostRevisionsQuery>,
+    Query(query): Query<MinionRevisionsQuery>,
     _: Fresh,
-) -> ApiResult<HostRevisionsPage> {
+) -> ApiResult<MinionRevisionsPage> {
     let sls = sls_names(&query)?;
     let actor = operator.actor();
     let target = query.target();
     let targeted = api.jobs.resolve(Some(&actor), &target).await?.0;
 
-    // Reading a whole fleet at one revision would hold up the applying of log entries.
+    // Reading a whole fleet at one log index would hold up the applying of log entries.
     api.read_unpinned(move |_, tables| {
-        let HostRevisionsQuery { tree, environment, lacking, after, .. } = query;
+        let MinionRevisionsQuery { tree, environment, lacking, after, .. } = query;
         let lacked = lacking.map(|name| find_revision(tables, tree, &environment, &name));
         let lacked = lacked.transpose()?;
         let wanted = lacked.as_ref().map(|(revision, revisions)| WantedRevision {
@@ -104,8 +104,8 @@ pub async fn of_hosts(
         let mut minions = tables.accepted();
         minions.retain(|(ordinal, id)| targeted.contains(ordinal.0) && operator.can_read(id));
         minions.sort_by(|one, other| one.1.cmp(&other.1));
-        let mut page = HostRevisionsPage {
-            hosts: Vec::new(),
+        let mut page = MinionRevisionsPage {
+            minions: Vec::new(),
             targeted: minions.len() as u64,
             lacking: wanted.map(|WantedRevision { revision, .. }| LackedRevision {
                 commit: revision.commit,
@@ -119,7 +119,7 @@ pub async fn of_hosts(
         minions.retain(|(_, id)| after.as_ref().is_none_or(|after| id > after));
         for (ordinal, id) in minions {
             if page_bytes >= PAGE_BYTES_MAX {
-                page.next = page.hosts.last().map(|host| host.id.clone());
+                page.next = page.minions.last().map(|minion| minion.id.clone());
                 break;
             }
 
@@ -130,8 +130,8 @@ pub async fn of_hosts(
             };
             let Some(behind) = behind else { continue };
 
-            page_bytes += HOST_BYTES + record.bytes();
-            page.hosts.push(HostRevisions {
+            page_bytes += MINION_BYTES + record.bytes();
+            page.minions.push(MinionRevisions {
                 id,
                 runs: known.views(only_sls(record, &sls)),
                 behind,
@@ -143,7 +143,7 @@ pub async fn of_hosts(
 }
 
 /// Handles `GET /v1/files/summaries`: returns the revisions of an environment, each with the number
-/// of its hosts and its first changed files.
+/// of its minions and its first changed files.
 ///
 /// Fails if the environment does not exist.
 pub async fn summaries(
@@ -157,9 +157,9 @@ pub async fn summaries(
     api.read_unpinned(move |_, tables| {
         let mut summaries = Vec::new();
         for (revision, changed) in log {
-            let hosts = tables.hosts_on(tree, &environment, revision.commit);
-            let hosts = hosts.iter().filter(|id| operator.can_read(id)).count() as u64;
-            summaries.push(RevisionSummary { revision, hosts, changed });
+            let minions = tables.hosts_on(tree, &environment, revision.commit);
+            let minions = minions.iter().filter(|id| operator.can_read(id)).count() as u64;
+            summaries.push(RevisionSummary { revision, minions, changed });
         }
         Ok(summaries)
     })
@@ -167,7 +167,7 @@ pub async fn summaries(
 }
 
 /// Returns the names of the SLS in `query`. Fails with `Invalid` if they are too long.
-fn sls_names(query: &HostRevisionsQuery) -> Result<BTreeSet<String>, HttpError> {
+fn sls_names(query: &MinionRevisionsQuery) -> Result<BTreeSet<String>, HttpError> {
     let listed = query.sls.as_deref().unwrap_or_default();
     if listed.len() > SLS_BYTES_MAX {
         let message = format!("the names of the SLS exceed {SLS_BYTES_MAX} bytes; name fewer");
@@ -179,7 +179,7 @@ fn sls_names(query: &HostRevisionsQuery) -> Result<BTreeSet<String>, HttpError> 
 
 /// Returns the revision of an environment that `name` selects, and all of its usable revisions.
 ///
-/// Fails with `NotFound` if there is no such revision, and with `Invalid` if hosts do not use the
+/// Fails with `NotFound` if there is no such revision, and with `Invalid` if minions do not use the
 /// tree.
 fn find_revision(
     tables: &Tables,
@@ -188,7 +188,7 @@ fn find_revision(
     name: &str,
 ) -> Result<(FileRevision, Vec<FileRevision>), HttpError> {
     if !matches!(tree, TreeKind::Files | TreeKind::Pillar) {
-        let message = format!("hosts have no revisions of the {tree} tree; name files or pillar");
+        let message = format!("minions have no revisions of the {tree} tree; name files or pillar");
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
     let Some(record) = tables.environment(tree, environment) else {

@@ -1,6 +1,6 @@
-//! Routes that save, list and delete saved commands. A client runs one through `POST /v1/jobs`.
+//! Routes that save, list and delete saved jobs. A client runs one through `POST /v1/jobs`.
 //!
-//! The pillar of a saved command is sealed. Clients get a mask that names the command, and pass
+//! The pillar of a saved job is sealed. Clients get a mask that names the saved job, and pass
 //! that mask back in place of the pillar.
 
 use super::extract::{ClientRequestId, Fresh};
@@ -19,7 +19,7 @@ use saltern_wire::sensitive;
 use saltern_wire::target::{Budget, Target};
 use std::sync::Arc;
 
-/// Handles `GET /v1/commands`: returns the saved commands that the operator may read, sorted by
+/// Handles `GET /v1/saved-jobs`: returns the saved jobs that the operator may read, sorted by
 /// name. Their number is limited, so the list has no pages.
 ///
 /// Fails if the tables cannot be read.
@@ -37,7 +37,7 @@ pub async fn list(
     .await
 }
 
-/// Handles `GET /v1/commands/{name}`: returns one saved command.
+/// Handles `GET /v1/saved-jobs/{name}`: returns one saved job.
 ///
 /// Fails with `NotFound` unless it exists and the operator may read it.
 pub async fn show(
@@ -51,8 +51,8 @@ pub async fn show(
         let command = tables.saved_command(&name)?;
         command.filter(|command| command.is_readable_with(&grant)).map(masked).ok_or_else(|| {
             let message = format!(
-                "saved command {name:.80} does not exist, or has a target that you may not read; \
-                 see `saltern command list`"
+                "saved job {name:.80} does not exist, or has a target that you may not read; \
+                 see `saltern job saved list`"
             );
             HttpError::new(ApiErrorCode::NotFound, message)
         })
@@ -60,9 +60,9 @@ pub async fn show(
     .await
 }
 
-/// Handles `POST /v1/commands`: saves or replaces a command, and returns its name.
+/// Handles `POST /v1/saved-jobs`: saves or replaces a saved job, and returns its name.
 ///
-/// Fails with `Invalid` if the command or its job is malformed, and with `Conflict` if the name is
+/// Fails with `Invalid` if the request or its job is malformed, and with `Conflict` if the name is
 /// taken. Also fails if the change cannot be committed.
 pub async fn save(
     State(api): State<Arc<Api>>,
@@ -76,7 +76,7 @@ pub async fn save(
     submit::invocation(&request.job)?;
     check_target(&api, request.job.target.clone()).await?;
 
-    let request_id = request_id.bind(&api, &operator, "command.save", &request)?;
+    let request_id = request_id.bind(&api, &operator, "saved_job.create", &request)?;
     let name = request.name.clone();
 
     // Words stay as they were typed, unless one of them has to be sealed.
@@ -94,24 +94,24 @@ pub async fn save(
     Ok(api.answer(name))
 }
 
-/// Handles `DELETE /v1/commands/{name}`: deletes a saved command, and returns its name.
+/// Handles `DELETE /v1/saved-jobs/{name}`: deletes a saved job, and returns its name.
 ///
-/// Fails if there is no such command, or if the change cannot be committed.
+/// Fails if there is no such saved job, or if the change cannot be committed.
 pub async fn delete(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     request_id: ClientRequestId,
     PathPart(name): PathPart,
 ) -> ApiResult<String> {
-    let request_id = request_id.bind(&api, &operator, "command.delete", &name)?;
+    let request_id = request_id.bind(&api, &operator, "saved_job.delete", &name)?;
     let change = SavedCommandChange::Delete { name: name.clone() };
     api.propose(&operator, Command::Saved(change), request_id).await?.applied?;
     Ok(api.answer(name))
 }
 
-/// Replaces the masks in `job` that name a saved command with the values of that command. The masks
-/// stay, and the job is then refused, unless `operator` is an admin or repeats a command that they
-/// may read. Another function, SLS or minion could print the values.
+/// Replaces the masks in `job` that name a saved job with the values of that saved job. The masks
+/// stay, and the job is then refused, unless `operator` is an admin or repeats a saved job that
+/// they may read. Another function, SLS or minion could print the values.
 ///
 /// Fails if the tables cannot be read, or if a value cannot be opened.
 pub(super) fn fill_in_saved_values(

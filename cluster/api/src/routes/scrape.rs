@@ -1,7 +1,7 @@
 //! Routes through which Prometheus finds the hosts and scrapes their statistics.
 //!
 //! Every master stores the rows of all hosts, so any master responds for any host. Prometheus
-//! defines the formats, so these responses carry no revision.
+//! defines the formats, so these responses carry no log index.
 
 use super::Api;
 use crate::http::json::Json;
@@ -11,7 +11,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use saltern_api_types::ApiErrorCode;
-use saltern_api_types::host::TargetGroup;
+use saltern_api_types::minion::TargetGroup;
 use saltern_statistics::export::exposition;
 use saltern_statistics::summary::STALE_INTERVALS;
 use saltern_statistics::{Newest, StatisticsError};

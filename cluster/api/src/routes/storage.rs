@@ -2,7 +2,7 @@
 //! an account that has used up its quota.
 
 use super::Api;
-use saltern_api_types::{ClusterWarning, HistoryStep, HistoryStepKind, JobHistory};
+use saltern_api_types::{ClusterWarning, HistoryStep, HistoryStepKind, JobHistory, Resource};
 use saltern_consensus::space::{DiskSpace, SpaceLevel};
 use saltern_model::access::ReadScope;
 use saltern_store::quota::{Account, OverQuota};
@@ -48,6 +48,7 @@ pub(super) fn warnings(
             check: "disk".into(),
             text: describe_shortage(&disk),
             remedy: disk_remedy(&disk),
+            about: Some(Resource::Master(disk.name.clone())),
             subject: disk.name,
             is_error: true,
         });
@@ -70,6 +71,7 @@ fn usage_warning(api: &Api, scope: &ReadScope) -> Option<ClusterWarning> {
     (!largest.is_empty()).then(|| ClusterWarning {
         check: "quota".into(),
         subject: "cluster".into(),
+        about: Some(Resource::Masters),
         text: format!("the disks are full, and these store the most: {}", largest.join(", ")),
         remedy: "if one of them is hostile, revoke it; see runbook/disk-full.md in the \
                  documentation"
@@ -113,7 +115,7 @@ fn quota_warning(over: &OverQuota) -> ClusterWarning {
     let (consequence, advice) = match over.account {
         Account::Minion(_) => ("the output of its jobs is dropped", revoke("key reject")),
         Account::Token(_) => ("its writes are refused", revoke("token revoke")),
-        Account::Webhook(_) => ("its requests are refused", revoke("webhook delete")),
+        Account::Webhook(_) => ("its requests are refused", revoke("event webhook delete")),
         Account::Share { .. } => (
             "the output of its jobs on that minion is dropped",
             "if one of the two is hostile, revoke it".to_owned(),
@@ -123,9 +125,11 @@ fn quota_warning(over: &OverQuota) -> ClusterWarning {
         }
     };
 
+    let minion = MinionId::new(name.clone()).ok();
     ClusterWarning {
         check: "quota".into(),
         subject: name.clone(),
+        about: minion.filter(|_| matches!(over.account, Account::Minion(_))).map(Resource::Minion),
         text: format!("{over}, so {consequence}"),
         remedy: format!(
             "{advice}; otherwise {}; see runbook/quota.md in the documentation",

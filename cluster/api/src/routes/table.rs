@@ -3,11 +3,10 @@
 
 use super::openapi::{Route, ServedBy};
 use super::{
-    access, adoption, audit, automation, binaries, changes, clock, cluster, config, drill,
+    access, adoption, audit, automation, backup, binaries, changes, clock, cluster, config, drill,
     drill_reports, enrolment, event, event_history, files, forecast, freeze, gateway, history,
-    host, inventory, job, job_control, key, login, machine, member, mine, minion, moves, obstacles,
-    oidc, orchestration, output, pillar, preview, rollout, saved_command, scrape, snapshot, token,
-    webhook,
+    inventory, job, job_control, key, login, machine, member, mine, minion, moves, obstacles, oidc,
+    orchestration, output, pillar, preview, rollout, saved_command, scrape, token, webhook,
 };
 use crate::http::json::Json;
 use saltern_api_types::endpoints::*;
@@ -61,11 +60,9 @@ pub(super) fn routes() -> Vec<Route> {
         ListMine::served_by(mine::list).role(Viewer),
         ListMinions::served_by(minion::list).role(Viewer),
         ShowMinion::served_by(minion::show).role(Viewer),
-        ListHosts::served_by(host::list).role(Viewer),
-        ShowHost::served_by(host::show).role(Viewer),
-        ListStateRuns::served_by(host::state_runs).role(Viewer),
-        ListGrainChanges::served_by(host::grain_changes).role(Viewer),
-        ListHostRevisions::served_by(super::revisions::of_hosts).role(Viewer),
+        ListStateRuns::served_by(minion::state_runs).role(Viewer),
+        ListGrainChanges::served_by(minion::grain_changes).role(Viewer),
+        ListMinionRevisions::served_by(super::revisions::of_minions).role(Viewer),
         DownloadInventoryCsv::served_by(inventory::as_csv).role(Viewer),
         DownloadInventoryJson::served_by(inventory::as_json).role(Viewer),
         ListScrapeTargets::served_by(scrape::discovery).role(Viewer),
@@ -82,10 +79,10 @@ pub(super) fn routes() -> Vec<Route> {
         ListBinaries::served_by(binaries::list).role(Viewer),
         UploadBinary::served_by(binaries::upload),
         RemoveBinary::served_by(binaries::remove),
-        ListCommands::served_by(saved_command::list).role(Viewer),
-        SaveCommand::served_by(saved_command::save),
-        ShowCommand::served_by(saved_command::show).role(Viewer),
-        DeleteCommand::served_by(saved_command::delete),
+        ListSavedJobs::served_by(saved_command::list).role(Viewer),
+        SaveJob::served_by(saved_command::save),
+        ShowSavedJob::served_by(saved_command::show).role(Viewer),
+        DeleteSavedJob::served_by(saved_command::delete),
         ListFreezes::served_by(freeze::list).role(Viewer),
         FreezeMinions::served_by(freeze::freeze).role(Operator),
         UnfreezeMinions::served_by(freeze::unfreeze).role(Operator),
@@ -175,7 +172,7 @@ pub(super) fn routes() -> Vec<Route> {
         ListWebhooks::served_by(webhook::list),
         CreateWebhook::served_by(webhook::create),
         DeleteWebhook::served_by(webhook::delete),
-        DownloadSnapshot::served_by(snapshot::save),
+        DownloadBackup::served_by(backup::save),
     ]
 }
 
@@ -212,7 +209,7 @@ mod tests {
         let history = &document["paths"][ShowJobHistory::PATH]["get"];
         assert_eq!(
             parameter_names(history),
-            json!(["jid", "saltern-deadline-ms", "minion", "revision", "consistent"])
+            json!(["jid", "saltern-deadline-ms", "minion", "log_index", "consistent"])
         );
         assert_eq!(
             (&history["operationId"], &history["x-saltern-role"]),
@@ -240,7 +237,7 @@ mod tests {
         for (uri, is_accepted) in [
             ("/", true),
             ("/?", true),
-            ("/?&environment=dev&p%61th=web&after=a&revision=7", true),
+            ("/?&environment=dev&p%61th=web&after=a&log_index=7", true),
             ("/?saltenv=dev", false),
             ("/?path=web&from", false),
         ] {

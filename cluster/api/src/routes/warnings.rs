@@ -1,9 +1,10 @@
 //! The warnings in the cluster's status: problems that are not visible on any single master's row.
 
 use super::Api;
-use saltern_api_types::ClusterWarning;
 use saltern_api_types::reactor::{failure_text, is_failing, is_rule, pause_text};
 use saltern_api_types::stall::{RuleLoop, STALL_CHECK, Stall, StallKind};
+use saltern_api_types::wording::automation_command;
+use saltern_api_types::{ClusterWarning, Resource};
 use saltern_model::access::{Provider, ReadScope};
 use saltern_model::automation::orchestration::OrchestrationSummary;
 use saltern_model::automation::window::WindowView;
@@ -26,9 +27,6 @@ const RULE_WARNINGS_MAX: usize = 5;
 /// The maximum number of stalls that get a warning. One dead host can cause many.
 const STALL_WARNINGS_MAX: usize = 10;
 
-/// The remedy for a rule or a returner that an operator has paused.
-const RESUME_IN_TIME: &str = "run `saltern automation resume` before the waiting events expire";
-
 /// Collects the cluster-wide warnings for the status.
 ///
 /// `configured` holds the cluster settings from the configuration file of each master that
@@ -49,6 +47,7 @@ pub(super) fn collect(
         warnings.push(ClusterWarning {
             check: "sources".into(),
             subject: unwatched.master.clone(),
+            about: Some(Resource::Master(unwatched.master.clone())),
             text: unwatched.to_string(),
             remedy: unwatched.remedy(),
             is_error: true,
@@ -56,9 +55,11 @@ pub(super) fn collect(
     }
 
     for stale in api.consensus.tables().revisions().stale {
+        let first = stale.environments.first().cloned();
         warnings.push(ClusterWarning {
             check: "sources".into(),
             subject: "cluster".into(),
+            about: first.map(|name| Resource::Environment { tree: stale.tree, name }),
             text: stale.to_string(),
             remedy: "see runbook/stale-environment.md in the documentation".into(),
             is_error: false,
@@ -68,6 +69,7 @@ pub(super) fn collect(
         warnings.push(ClusterWarning {
             check: "versions".into(),
             subject: "cluster".into(),
+            about: Some(Resource::Masters),
             text: format!("feature level {level} is available, but not active"),
             remedy: format!(
                 "once you no longer want to go back to the previous version, run `saltern cluster \
@@ -87,10 +89,11 @@ pub(super) fn collect(
     warnings.extend(api.consensus.tables().cluster_freeze().map(|freeze| ClusterWarning {
         check: "freezes".into(),
         subject: "cluster".into(),
+        about: Some(Resource::ClusterFreeze),
         text: format!(
             "a restore or recovery has frozen rules, schedules, returners, peer calls and \
              automatic state runs since {}",
-            freeze.since
+            freeze.since.to_the_second()
         ),
         remedy: format!("unless this is a practice restore: {}", freeze.owner.remedy()),
         is_error: false,
@@ -124,6 +127,7 @@ pub(super) fn collect(
             warnings.push(ClusterWarning {
                 check: "settings".into(),
                 subject: master_name(Some(master_list), *master),
+                about: Some(Resource::Settings),
                 text: overridden.to_string(),
                 remedy: overridden.remedy(),
                 is_error: true,
@@ -132,16 +136,13 @@ pub(super) fn collect(
     }
 
     if settings.auto_accept {
-        warnings.push(ClusterWarning {
-            check: "settings".into(),
-            subject: "cluster".into(),
-            text: "auto_accept is on: every host that can reach a master becomes a minion and \
-                   receives its pillar"
-                .into(),
-            remedy: "unless this is a test cluster, run `saltern config set auto_accept false`"
-                .into(),
-            is_error: false,
-        });
+        let is_configured =
+            |keys: &ConfiguredSettings| keys.get("auto_accept") == Some(&true.into());
+        let masters: Vec<String> = (configured.iter())
+            .filter(|(_, keys)| is_configured(keys))
+            .map(|(master, _)| master_name(Some(master_list), *master))
+            .collect();
+        warnings.push(auto_accept_warning(&masters));
     }
 
     warnings
@@ -161,6 +162,7 @@ fn missing_providers(api: &Api, master_list: &MasterList) -> Vec<ClusterWarning>
             warnings.push(ClusterWarning {
                 check: "access".into(),
                 subject: master_name(Some(master_list), api.consensus.id()),
+                about: Some(Resource::Master(master_name(Some(master_list), api.consensus.id()))),
                 text: format!(
                     "access rules name the provider {provider}, which this master lacks, so their \
                      users cannot sign in here"
@@ -184,6 +186,7 @@ fn hidden_sls_files(api: &Api) -> Vec<ClusterWarning> {
         Some(ClusterWarning {
             check: "sources".into(),
             subject: format!("{}/{}", record.tree, record.name),
+            about: Some(Resource::Environment { tree: record.tree, name: record.name.clone() }),
             text: file.to_string(),
             remedy: "unless that is intended, rename or remove one of the files; `saltern files \
                      environments` lists the hidden files"
@@ -201,6 +204,7 @@ fn broken_files(api: &Api) -> Vec<ClusterWarning> {
         Some(ClusterWarning {
             check: "sources".into(),
             subject: format!("{}/{}", record.tree, record.name),
+            about: Some(Resource::Environment { tree: record.tree, name: record.name.clone() }),
             text: record.warnings.first()?.message.clone(),
             remedy: "fix the file, or exempt it with sls_check_ignore or file_ignore_glob; \
                      `saltern files environments` lists such files"
@@ -221,6 +225,7 @@ fn stall_warnings(stalls: &[Stall], now: LogicalTime) -> Vec<ClusterWarning> {
         warnings.push(ClusterWarning {
             check: STALL_CHECK.into(),
             subject: "cluster".into(),
+            about: None,
             text: format!("further work is stalled ({omitted} more)"),
             remedy: "end the stalls that are listed, and check again".into(),
             is_error: false,
@@ -236,12 +241,37 @@ fn orchestration_warnings(open: &[OrchestrationSummary]) -> Vec<ClusterWarning> 
     let warning = |summary: &OrchestrationSummary| ClusterWarning {
         check: "orchestrations".into(),
         subject: summary.jid.to_string(),
+        about: Some(Resource::Orchestration(summary.jid)),
         text: "the orchestration is paused".into(),
         remedy: format!("run `saltern orchestration resume {}`, or kill it", summary.jid),
         is_error: false,
     };
     let paused = open.iter().rev().filter(|summary| summary.paused_by.is_some());
     paused.take(RULE_WARNINGS_MAX).map(warning).collect()
+}
+
+/// Returns the warning that `auto_accept` is on. `configuring_masters` have it in their
+/// configuration, which would disagree with the cluster if only the setting were turned off.
+fn auto_accept_warning(configuring_masters: &[String]) -> ClusterWarning {
+    let action = if configuring_masters.is_empty() {
+        "run `saltern config set auto_accept false`".to_owned()
+    } else {
+        format!(
+            "remove `auto_accept: true` from the configuration of {}, and restart each in turn",
+            configuring_masters.join(", ")
+        )
+    };
+    ClusterWarning {
+        check: "settings".into(),
+        subject: "cluster".into(),
+        about: Some(Resource::Settings),
+        text:
+            "auto_accept is on: every host that can reach a master becomes a minion and receives \
+               its pillar"
+                .into(),
+        remedy: format!("unless this is a test cluster, {action}"),
+        is_error: false,
+    }
 }
 
 /// Returns a warning if `rollout` needs an operator, or has stopped and is not over yet. It is an
@@ -265,6 +295,7 @@ fn rollout_warning(rollout: &RolloutSummary) -> Option<ClusterWarning> {
     Some(ClusterWarning {
         check: "rollouts".into(),
         subject: rollout.id.to_string(),
+        about: Some(Resource::Rollout(rollout.id)),
         text,
         remedy,
         is_error: rollout.status == RolloutStatus::RollbackFailed,
@@ -290,7 +321,8 @@ fn window_warnings(
         let (text, remedy) = match window.next_opening {
             None => (
                 "the window does not open again, so the work that uses it never begins",
-                "push other times for it; `saltern window list` shows what uses it",
+                "push other times for it; `saltern automation list --kind window` shows what uses \
+                 it",
             ),
             Some(opening) if has_rule && opening.since(now) > retention => (
                 "the events that wait for the window will be deleted before it opens",
@@ -302,6 +334,7 @@ fn window_warnings(
         Some(ClusterWarning {
             check: "windows".into(),
             subject: window.name.to_string(),
+            about: Some(Resource::Automation(window.name.clone())),
             text: text.into(),
             remedy: remedy.into(),
             is_error: false,
@@ -322,6 +355,7 @@ fn rule_warnings(automations: &[Automation], now: LogicalTime) -> Vec<ClusterWar
         warnings.push(ClusterWarning {
             check: "automations".into(),
             subject: "cluster".into(),
+            about: None,
             text: format!("further automations are paused or failing ({omitted} more)"),
             remedy: "list them with `saltern automation list`".into(),
             is_error: false,
@@ -335,27 +369,31 @@ fn rule_warnings(automations: &[Automation], now: LogicalTime) -> Vec<ClusterWar
 /// The warning omits the error message, because every viewer can read the cluster's status.
 fn rule_warning(automation: &Automation, now: LogicalTime) -> Option<ClusterWarning> {
     let noun = automation.definition.noun();
+    let id = &automation.definition.id;
+    let resume = automation_command("resume", id);
+    let resume_in_time = format!("run `{resume}` before the waiting events expire");
     let (check, if_paused) = match automation.definition.kind {
         DefinitionKind::Schedule(_) => {
-            ("schedules", "it does not run until you run `saltern schedule resume NAME`")
+            ("schedules", format!("it does not run until you run `{resume}`"))
         }
         DefinitionKind::Window(_) => {
-            ("windows", "it stays closed until you run `saltern automation resume NAME`")
+            ("windows", format!("it stays closed until you run `{resume}`"))
         }
         DefinitionKind::Peers(_) => {
-            ("peers", "peer calls are refused until you run `saltern automation resume peers`")
+            ("peers", format!("peer calls are refused until you run `{resume}`"))
         }
-        DefinitionKind::Returner(_) => ("returners", RESUME_IN_TIME),
+        DefinitionKind::Returner(_) => ("returners", resume_in_time),
         DefinitionKind::Rule(_)
         | DefinitionKind::Phases(_)
         | DefinitionKind::Presence
         | DefinitionKind::Runner(_)
-        | DefinitionKind::Workflow(_) => ("reactor", RESUME_IN_TIME),
+        | DefinitionKind::Workflow(_) => ("reactor", resume_in_time),
     };
 
     let warning = |text: String, remedy: &str, is_error| ClusterWarning {
         check: check.into(),
         subject: automation.definition.id.to_string(),
+        about: Some(Resource::Automation(id.clone())),
         text,
         remedy: remedy.into(),
         is_error,
@@ -363,10 +401,14 @@ fn rule_warning(automation: &Automation, now: LogicalTime) -> Option<ClusterWarn
 
     if let Some(pause) = &automation.paused {
         let (remedy, is_error) = match pause.reason {
-            PauseReason::Operator(_) => (if_paused, false),
+            PauseReason::Operator(_) => (if_paused.as_str(), false),
             PauseReason::Loop => ("fix the loop as runbook/reactor.md describes", true),
         };
-        let text = format!("the {noun} was {} at {}", pause_text(&pause.reason), pause.since);
+        let text = format!(
+            "the {noun} was {} at {}",
+            pause_text(&pause.reason),
+            pause.since.to_the_second()
+        );
         return Some(warning(text, remedy, is_error));
     }
 
@@ -377,7 +419,8 @@ fn rule_warning(automation: &Automation, now: LogicalTime) -> Option<ClusterWarn
         return Some(warning(text, &format!("see the reason with `saltern job why {jid}`"), false));
     }
     let text = format!("the {noun} had a failure {when}");
-    Some(warning(text, "see the reason with `saltern automation show NAME`", false))
+    let remedy = format!("see the reason with `{}`", automation_command("show", id));
+    Some(warning(text, &remedy, false))
 }
 
 #[cfg(test)]
@@ -403,6 +446,8 @@ mod tests {
 
         let warning = rule_warning(&failed, LogicalTime::ZERO).expect("a warning");
         assert!(warning.text.ends_with(", for event 7.0"), "{warning:?}");
+        assert_eq!(warning.remedy, "see the reason with `saltern automation show a`");
+        assert_eq!(warning.about, Some(Resource::Automation(failed.definition.id.clone())));
         assert!(rule_warning(&failed, LogicalTime::ZERO.plus(FAILING_PERIOD)).is_none());
     }
 

@@ -306,7 +306,7 @@ impl ReturnerKind {
         tracing::warn!(
             returner = %row.definition.id,
             error = message,
-            "a returner could not write a record; see `saltern returner show`"
+            "a returner could not write a record; see `saltern automation show`"
         );
         Action::Fail(message)
     }

@@ -258,7 +258,7 @@ pub(super) fn generate(arguments: &Arguments) -> Result<GeneratedKey, ApiError> 
     let public = StockKey(MinionKey::from_pem(&key.public_pem()).map_err(invalid)?.to_pem());
     let value = json!({"priv": private.as_str(), "pub": key.public_pem()});
 
-    let usage = "only a stock minion can use this key; for others, use `saltern enrolment`";
+    let usage = "only a stock minion can use this key; for others, use `saltern key enrolment`";
     let mut warnings = vec![usage.to_owned()];
     if wanted < KEY_BITS_MIN {
         warnings.push(format!("the key has {KEY_BITS_MIN} bits, because a smaller one is unsafe"));
@@ -379,7 +379,7 @@ impl Reading<'_> {
         let Some(key) = self.tables.gateway_key()? else {
             return Err(invalid(
                 "the cluster has no RSA key, which only stock minions need; create one with \
-                 `saltern gateway init`",
+                 `saltern cluster gateway init`",
             ));
         };
         let [_, name] = self.local_names();

@@ -333,7 +333,7 @@ impl Runners {
         if tables.gateway_key()?.is_none() {
             return Err(invalid(
                 "only a stock minion can use a generated key, and the cluster has no gateway for \
-                 those; use `saltern enrolment`, or run `saltern gateway init`",
+                 those; use `saltern key enrolment`, or run `saltern cluster gateway init`",
             ));
         }
 
@@ -529,7 +529,7 @@ pub fn plan_call(
         Work::Cloud(function) => cloud::plan(function, &arguments),
         Work::Stream => Err(invalid(
             "state.event is a stream, which has no result; use `salt-run state.event`, `saltern \
-             event watch` or GET /v1/events",
+             event follow` or GET /v1/events",
         )),
     }
 }

@@ -111,8 +111,8 @@ fn report(
             ));
         } else if !is_loaded && !modules.is_empty() {
             warnings.push(format!(
-                "runners do not load the modules of _{kind}; run `saltern assess` to see where \
-                 they work"
+                "runners do not load the modules of _{kind}; run `saltern migrate assess` to see \
+                 where they work"
             ));
         }
 

@@ -4,7 +4,7 @@
 use super::*;
 use crate::kinds::step_from;
 use saltern_api_types::reactor::AutomationView;
-use saltern_model::automation::window::{WindowView, seconds_text};
+use saltern_model::automation::window::WindowView;
 use saltern_wire::job::Progress;
 
 /// Adds the window `night` to the definitions in `config`.
@@ -122,7 +122,7 @@ async fn a_schedule_runs_as_its_window_opens_and_skips_as_it_closes() {
     let world = World::new(&with_night(json!({})));
     let _driver = world.start();
     world.pass_until(50).await;
-    let minute = seconds_text(world.night().next_opening.unwrap());
+    let minute = world.night().next_opening.unwrap().to_the_second();
     let times = ["00", "19", "20", "40"].map(|second| format!("{minute:.17}{second}"));
     world.push(&schedule(json!({ "tgt": "web-1", "when": times, "maxrunning": 9 })));
 

@@ -428,7 +428,7 @@ mod tests {
         for reason in Reason::ALL {
             rejections.count_and_report(reason, "web-1");
             let Notice { tag, data } = notices.try_recv().expect("a notice");
-            let event = json!({ "tag": tag, "revision": 0, "time": 0, "data": data });
+            let event = json!({ "tag": tag, "log_index": 0, "time": 0, "data": data });
             let event = serde_json::from_value(event).expect("an event");
 
             assert!(saltern_model::event_types::is_documented(&event), "{event:?}");

@@ -9,7 +9,7 @@
 //!   channels to each peer:  Replicate
 //!                           Control    heartbeats and votes
 //!                           Snapshot
-//!                           Work       proposals, presence and probes
+//!                           Work       proposals and presence
 //!                           Bulk       proposals that carry data from minions
 //!                           Output     live output of jobs
 //!                           Statistics rows of the hosts' statistics

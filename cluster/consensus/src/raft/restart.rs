@@ -17,7 +17,7 @@
 //!
 //! The first two rules reject only what could never win a majority among healthy masters. The third
 //! prefers one of several legitimate candidates. It applies for a limited time, because the
-//! preferred candidate may be unable to win. No rule stops a master (ADR 0039).
+//! preferred candidate may be unable to win. No rule stops a master (ADR 39).
 
 use crate::mesh::Mesh;
 use crate::mesh::message::RaftCall;

@@ -466,7 +466,7 @@ fn name_binary(
     if !stock.is_empty() {
         let message = format!(
             "stock minions cannot be upgraded to a minion binary: {}; target only native minions \
-             with -G 'saltern_version:*', or replace Salt with `saltern minion adopt`",
+             with -G 'saltern_version:*', or replace Salt with `saltern migrate adopt`",
             saltern_model::freeze::name_some(&stock)
         );
         return Err(ApiError::new(ApiErrorCode::Invalid, message));

@@ -13,9 +13,10 @@ use saltern_wire::catalog::{self, Flag};
 use saltern_wire::function::Invocation;
 use saltern_wire::limits::{ACTOR_NAME_BYTES_MAX, SECRET_CHARS_MIN};
 use saltern_wire::peer::CALLER_NAME_BYTES_MAX;
-use saltern_wire::plan::DEPLOY;
+use saltern_wire::plan::{DEPLOY, DEPLOY_TTL_MS};
 use saltern_wire::sealed_call;
 use saltern_wire::target::{Target, TargetKind};
+use saltern_wire::time::human_millis;
 use saltern_wire::value::check_depth;
 use saltern_wire::{Map, MinionId, RequestId, Value};
 
@@ -213,14 +214,16 @@ fn check_request(submit: &SubmitJobRequest) -> Result<(), ApiError> {
     }
 
     batch::check(submit)?;
+    let ttl_ms_max = if submit.function == DEPLOY { DEPLOY_TTL_MS } else { TTL_MS_MAX };
     match submit.ttl_ms {
         Some(0) => refuse(
             "invalid time to live of 0 ms: the job would expire immediately; specify at least 1 ms"
                 .into(),
         ),
-        Some(ttl_ms) if ttl_ms > TTL_MS_MAX => refuse(format!(
-            "the job's time to live of {ttl_ms} ms exceeds the limit of 7 days ({TTL_MS_MAX} ms); \
-             specify a shorter --ttl or --queue"
+        Some(ttl_ms) if ttl_ms > ttl_ms_max => refuse(format!(
+            "the job's time to live of {ttl_ms} ms exceeds the limit of {}; specify a shorter \
+             --queue",
+            human_millis(ttl_ms_max)
         )),
         Some(_) | None => Ok(()),
     }
@@ -283,6 +286,7 @@ mod tests {
             );
         }
 
+        check(&submit(DEPLOY, Some(DEPLOY_TTL_MS)), "root").expect("a deployment may wait longer");
         for ttl_ms in [0, TTL_MS_MAX + 1] {
             let failure = check(&submit("test.ping", Some(ttl_ms)), "root")
                 .expect_err("the time to live is out of range");

@@ -285,7 +285,7 @@ impl JobFollower {
     fn finish(&mut self, revision: LogIndex) {
         if !self.done {
             self.done = true;
-            self.queue.push_back(QueuedItem::Event(JobEvent::Done { revision }));
+            self.queue.push_back(QueuedItem::Event(JobEvent::Done { log_index: revision }));
         }
     }
 }

@@ -568,7 +568,8 @@ fn remedy(facts: &HistoryFacts) -> Option<String> {
         // Outside a batch, any other job is only held back while the minion has yet to finish an
         // older deployment.
         (Progress::Held, _) if !facts.batched => Some(
-            "the minion must finish an older deployment first; find it with `saltern job active`"
+            "the minion must finish an older state.deploy first; find it with `saltern job list \
+             --active`"
                 .into(),
         ),
 

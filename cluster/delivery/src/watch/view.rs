@@ -208,6 +208,7 @@ pub fn summary(record: &JobSummaryRecord) -> (JobSummary, MasterId) {
         cause: job.cause.clone(),
         scheduled: job.scheduled.clone(),
         returners: job.returners.clone(),
+        trace: job.trace.as_ref().map(ToString::to_string),
     };
     sensitive::mask(&mut summary.arguments, &mut summary.keywords);
     summary.update_outcome();
@@ -221,7 +222,9 @@ pub fn reason(progress: Progress, whereabouts: &MinionPresence) -> String {
     let problem = || match (whereabouts.presence, whereabouts.since) {
         (Presentness::Connected, _) => whereabouts.trouble.clone(),
         (Presentness::Unknown, _) => Some("its master is unreachable".to_owned()),
-        (Presentness::Disconnected, Some(since)) => Some(format!("disconnected since {since}")),
+        (Presentness::Disconnected, Some(since)) => {
+            Some(format!("disconnected since {}", since.to_the_second()))
+        }
         (Presentness::Disconnected, None) => {
             Some("disconnected: not seen since this master started".to_owned())
         }
@@ -321,7 +324,7 @@ pub fn missing(
     let back_by = reboot_deadline(progress, &whereabouts, jid, now);
     let reboot_remaining_ms = back_by.map(|time| cast::millis(time.since(now)));
     let activity = match back_by {
-        Some(time) => Some(format!("rebooting, expected back by {time}")),
+        Some(time) => Some(format!("rebooting, expected back by {}", time.to_the_second())),
         None => activity(progress, &whereabouts, jid),
     };
     let is_unstarted = matches!(progress, Progress::Waiting | Progress::Held);
@@ -413,7 +416,7 @@ mod tests {
                 Progress::Waiting,
                 Disconnected,
                 Some(since),
-                "disconnected since 2026-11-23T00:06:30.290128Z",
+                "disconnected since 2026-11-23T00:06:30Z",
             ),
             (
                 Progress::Waiting,
@@ -429,7 +432,7 @@ mod tests {
                 Progress::Expired,
                 Disconnected,
                 Some(since),
-                "expired, disconnected since 2026-11-23T00:06:30.290128Z",
+                "expired, disconnected since 2026-11-23T00:06:30Z",
             ),
             (Progress::Unreachable, Connected, None, "key not accepted"),
             (Progress::Held, Disconnected, Some(since), "waiting for a slot"),

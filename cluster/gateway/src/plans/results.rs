@@ -218,7 +218,7 @@ pub(super) fn add_health(outcome: &mut Outcome, checks: &[String]) {
 pub(super) fn unrun_checks(checks: &[String]) -> String {
     format!(
         "a stock minion cannot run the health checks in {}; check the host yourself, or switch it \
-         to the native minion with `saltern minion adopt`",
+         to the native minion with `saltern migrate adopt`",
         name_some(checks)
     )
 }

@@ -9,7 +9,7 @@ use saltern_wire::function::Invocation;
 use saltern_wire::state_call::{LOW, RunMode, StateCall};
 
 /// The remedy for a feature that has no counterpart in Salt.
-const ADOPT: &str = "switch the host to the native minion with `saltern minion adopt`";
+const ADOPT: &str = "switch the host to the native minion with `saltern migrate adopt`";
 
 /// The arguments of built-in functions that Salt accepts and ignores. Each row has the beginning of
 /// the functions' names, the parameter and the remedy.
@@ -32,7 +32,7 @@ pub(super) fn check_function(call: &Invocation) -> Result<(), String> {
         "state.check" => ("tests of states", ADOPT),
         "state.shadow" => ("shadow mode", ADOPT),
         "state.dismiss_leftovers" => ("leftovers", ADOPT),
-        "state.dismiss_owed" | "state.list_owed" => ("owed reactions", ADOPT),
+        "state.dismiss_owed" | "state.list_owed" => ("owed states", ADOPT),
         UPGRADE => ("minion binaries", "upgrade Salt with the host's package manager"),
         "machine.change" | "machine.inspect" => ("the management of machines", ADOPT),
         "statistics.sample" => ("statistics", ADOPT),

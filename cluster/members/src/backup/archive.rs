@@ -32,7 +32,7 @@ pub enum ArchiveWriteError {
     NotBootstrapped,
     /// The receiver stopped reading.
     #[error(
-        "the backup was aborted because its receiver stopped reading; run `saltern snapshot save` \
+        "the backup was aborted because its receiver stopped reading; run `saltern backup save` \
          again"
     )]
     ReceiverGone,

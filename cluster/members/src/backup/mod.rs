@@ -1,8 +1,8 @@
 //! Backups of the replicated state, and restoring a cluster from one.
 //!
-//! [`archive`] writes all replicated state to a single file. `saltern snapshot save` streams an
-//! archive from `GET /v1/snapshot` to the operator's file, without holding it in memory. With
-//! `backup_dir` and `backup_every`, `saltern_node` periodically writes
+//! [`archive`] writes all replicated state to a single file. `saltern backup save` streams an
+//! archive from `GET /v1/backup` to the operator's file, without holding it in memory. With
+//! `backup_dir` and `backup_every_seconds`, `saltern_node` periodically writes
 //! `saltern-CLUSTER-REVISION.archive` and retains the newest few. `saltern-master restore` uses
 //! [`restore`] to turn an archive and the root key into the data directory of a new single-master
 //! cluster.

@@ -203,7 +203,8 @@ impl fmt::Display for Restored {
         writeln!(
             f,
             "restored        log index {} of {}",
-            self.archive.head.revision, self.archive.head.time
+            self.archive.head.revision,
+            self.archive.head.time.to_the_second()
         )?;
         writeln!(
             f,

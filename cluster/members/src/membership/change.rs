@@ -290,7 +290,7 @@ impl MemberAdmin<'_> {
             if !names.is_empty() {
                 plan.view.warnings.push(format!(
                     "the removed master could read the secrets of these webhooks, so consider \
-                     changing them with `saltern webhook create --replace`: {}",
+                     changing them with `saltern event webhook create --replace`: {}",
                     names.join(", ")
                 ));
             }

@@ -20,7 +20,7 @@
 //! generated it. Removing a master voids the commitment, so no secret that the removed master chose
 //! or received comes into force afterwards.
 //!
-//! A rotation cannot take back what a master has already read. ADR 0012 and ADR 0053 give the
+//! A rotation cannot take back what a master has already read. ADR 12 and ADR 0053 give the
 //! reasons.
 
 use saltern_consensus::ca::sharing::{check_own_share, erase_old_shares};

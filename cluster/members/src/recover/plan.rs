@@ -180,7 +180,9 @@ impl fmt::Display for SurvivorReport {
         writeln!(
             f,
             "  last log entry   {}, of term {}, written at {}",
-            self.last, self.last_term, self.last_time
+            self.last,
+            self.last_term,
+            self.last_time.to_the_second()
         )?;
         writeln!(f, "  known committed  {}", self.committed)?;
         writeln!(f, "  applied          {}", self.applied)?;
@@ -263,7 +265,7 @@ impl fmt::Display for RecoveryPlan {
         // Name the survivor to choose, and what the recovery keeps.
         let name = &best.name;
         let last = best.last;
-        let time = best.last_time;
+        let time = best.last_time.to_the_second();
         writeln!(f, "choose      {name}: no other survivor that reported has a newer log")?;
         writeln!(
             f,

@@ -41,7 +41,7 @@ fn printing(expression: &str) -> String {
 }
 
 fn event(data: Value) -> Event {
-    serde_json::from_value(json!({"tag": "shop/a", "revision": 1, "time": 0, "data": data}))
+    serde_json::from_value(json!({"tag": "shop/a", "log_index": 1, "time": 0, "data": data}))
         .unwrap()
 }
 

@@ -82,7 +82,7 @@ pub async fn start(
 
     // With `revision`, the next page waits until its master has applied this change.
     let (freshness, operation) = Freshness::split(answer);
-    Ok(redirect(&machine_operation_path(operation.jid).query("revision", freshness.revision)))
+    Ok(redirect(&machine_operation_path(operation.jid).query("log_index", freshness.log_index)))
 }
 
 impl ChangeForm {

@@ -13,6 +13,7 @@ use super::components::{
 use super::forms::{change_fields, new_request_id, required_field, text_field};
 use super::html::Path;
 use super::layout::{Freshness, Page, Tab, all_events};
+use super::notices::prose;
 use super::session::Viewer;
 use super::text::NO_VALUE;
 use axum::Extension;
@@ -37,8 +38,8 @@ struct Overview {
     list: MachineList,
     /// The running operations that the user may see.
     operations: Vec<Operation>,
-    /// The machines that have an accepted key, and therefore a page as a host.
-    hosts: BTreeSet<MinionId>,
+    /// The machines that have an accepted key, and therefore a minion's page.
+    minions: BTreeSet<MinionId>,
     has_cloud_minions: bool,
 }
 
@@ -57,12 +58,12 @@ pub async fn list(
 
     let answer = machine::list(State(Arc::clone(&api)), operator, fresh).await?;
     let (freshness, list) = Freshness::split(answer);
-    let hosts = (list.machines.iter().map(|machine| machine.name.clone()))
+    let minions = (list.machines.iter().map(|machine| machine.name.clone()))
         .filter(|name| tables.key(name).is_some_and(|key| key.state == KeyState::Accepted))
         .collect();
 
     let has_cloud_minions = !tables.settings().cloud_minions.is_empty();
-    let overview = Overview { list, operations, hosts, has_cloud_minions };
+    let overview = Overview { list, operations, minions, has_cloud_minions };
     let body = overview.render(&viewer, new_request_id(&api), freshness.now(&api));
     let page = Page {
         title: "Machines",
@@ -85,7 +86,7 @@ impl Overview {
 
         let current = html! {
             @for error in errors {
-                p class="alert bad" { "This page may be out of date: " (error) }
+                p class="alert bad" { "This page may be out of date: " (prose(error)) }
             }
             @if !self.operations.is_empty() { (operations_table(&self.operations, now)) }
             @if !orphans.is_empty() { (orphans_table(orphans)) }
@@ -122,7 +123,7 @@ impl Overview {
                     "No provider is known yet. To ask the cloud minions for theirs, use Refresh or "
                     (code("saltern machine providers")) "."
                 } @else {
-                    "To create all machines of a map, use " (code("saltern machine apply MAP")) "."
+                    "To create all machines of a map, use " (code("saltern machine apply")) "."
                 }
             }
         }
@@ -137,11 +138,11 @@ impl Overview {
                 @let name = &machine.name;
                 tr {
                     th scope="row" {
-                        @if self.hosts.contains(name) { (minion_link(name)) } @else { (name) }
+                        @if self.minions.contains(name) { (minion_link(name)) } @else { (name) }
                     }
                     td {
                         (phase_badge(machine.phase))
-                        @if let Some(error) = &machine.error { div { (error) } }
+                        @if let Some(error) = &machine.error { div { (prose(error)) } }
                     }
                     td class="wide" { (machine.profile) }
                     td class="wide" { (machine.provider.name) }
@@ -156,7 +157,8 @@ impl Overview {
                 @if let Some(island) = island {
                     h2 { "Island " (island) }
                     @if may_change {
-                        a href=(change_path("destroy").query("island", island)) { "Destroy island…" }
+                        @let path = change_path("destroy").query("island", island);
+                        a href=(path) { "Destroy island…" }
                     }
                 } @else {
                     h2 { "Without an island" }
@@ -240,7 +242,7 @@ fn orphans_table(orphans: &[Orphan]) -> Markup {
             tr {
                 th scope="row" { (orphan.name) }
                 td { (badge(Tone::Warn, orphan.kind.name().replace('_', " "))) }
-                td { (orphan) }
+                td { (prose(orphan)) }
             }
         }
     };

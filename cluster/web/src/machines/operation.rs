@@ -1,8 +1,10 @@
 //! The page that shows the progress or the result of one operation on machines.
 
 use super::{change_path, instance_lines};
-use crate::components::{Tone, badge, fact, live_section, table, timestamp_with_age};
+use crate::components::{Tone, badge, code, fact, live_section, timestamp_with_age};
 use crate::layout::{Freshness, Page, Tab, all_events};
+use crate::long_lists::folded_table;
+use crate::notices::prose;
 use crate::session::Viewer;
 use crate::text::NO_VALUE;
 use axum::Extension;
@@ -14,7 +16,7 @@ use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, machine};
 use saltern_api_types::query::OperationQuery;
 use saltern_model::access::Role;
-use saltern_model::cloud::operation::{OperationStage, TaskStatus};
+use saltern_model::cloud::operation::{MachineTask, OperationStage, TaskStatus};
 use saltern_model::cloud::{MachineRequest, Operation};
 use saltern_wire::LogicalTime;
 use saltern_wire::text::plural;
@@ -34,7 +36,7 @@ pub async fn show(
     let answer = machine::operation(State(Arc::clone(&api)), operator, jid, query, fresh).await?;
     let (freshness, operation) = Freshness::split(answer);
 
-    let title = format!("Operation {}", operation.jid);
+    let title = title(&operation);
     let body = body(&viewer, &operation, freshness.now(&api));
     let page = Page {
         title: &title,
@@ -48,34 +50,19 @@ pub async fn show(
 
 pub(super) fn body(viewer: &Viewer, operation: &Operation, now: LogicalTime) -> Markup {
     let columns = ["Machine", "State", "~Provider", "Details"];
-    let rows = html! {
-        @for task in &operation.tasks {
-            tr {
-                th scope="row" { (task.name) }
-                td { (task_badge(&operation.request, task.status)) }
-                td class="wide" { (task.provider.as_ref().map_or(NO_VALUE, |each| &each.name)) }
-                td {
-                    @if let Some(comment) = &task.comment {
-                        (comment)
-                    } @else if !matches!(
-                        operation.request,
-                        MachineRequest::Destroy(_) | MachineRequest::Prune(_)
-                    ) {
-                        (instance_lines(&task.instances))
-                    }
-                }
-            }
-        }
-    };
+    let mut tasks: Vec<&MachineTask> = operation.tasks.iter().collect();
+    tasks.sort_by_key(|task| !matches!(task.status, TaskStatus::Failed));
+    let failures = tasks.iter().filter(|task| matches!(task.status, TaskStatus::Failed)).count();
+    let caption = plural(tasks.len(), "machine");
 
     let content = html! {
-        @for error in &operation.errors { p class="alert bad" { (error) } }
-        @for note in &operation.notes { p class="alert warn" { (note) } }
+        @for error in &operation.errors { p class="alert bad" { (prose(error)) } }
+        @for note in &operation.notes { p class="alert warn" { (prose(note)) } }
         dl class="facts" {
-            (fact("Request", summary(operation)))
             (fact("State", stage_badge(operation)))
             (fact("Started by", &operation.user))
             (fact("Started", timestamp_with_age(operation.started, now)))
+            (fact("Operation id", code(operation.jid)))
         }
         p class="actions" {
             a class="button quiet" href="/ui/machines" { "All machines" }
@@ -85,26 +72,62 @@ pub(super) fn body(viewer: &Viewer, operation: &Operation, now: LogicalTime) -> 
             }
         }
         @if !operation.tasks.is_empty() {
-            (table(&plural(operation.tasks.len(), "machine"), &columns, rows))
+            (folded_table(&caption, &columns, &tasks, failures, |task| task_row(operation, task)))
         }
     };
     live_section("operation", content)
 }
 
+fn task_row(operation: &Operation, task: &MachineTask) -> Markup {
+    let is_removal =
+        matches!(operation.request, MachineRequest::Destroy(_) | MachineRequest::Prune(_));
+
+    html! {
+        tr {
+            th scope="row" { (task.name) }
+            td { (task_badge(&operation.request, task.status)) }
+            td class="wide" { (task.provider.as_ref().map_or(NO_VALUE, |each| &each.name)) }
+            td {
+                @if let Some(comment) = &task.comment {
+                    (prose(comment))
+                } @else if !is_removal {
+                    (instance_lines(&task.instances))
+                }
+            }
+        }
+    }
+}
+
+/// Returns the title of `operation`, such as `Machines: destroy web-1`.
+pub(crate) fn title(operation: &Operation) -> String {
+    format!("Machines: {}", summary(operation))
+}
+
 /// Describes the request of `operation` in a few words, such as `destroy 3 machines`.
 pub(super) fn summary(operation: &Operation) -> String {
     let request = &operation.request;
-    let verb = request.function().trim_start_matches("machine.");
-    match (request, &operation.tasks[..]) {
+    let verb = match request.function().trim_start_matches("machine.") {
+        "apply" => "create",
+        "adopt" => "record",
+        other => other,
+    };
+
+    // An operation has no tasks until it has inspected the providers.
+    let mut names: Vec<String> = operation.tasks.iter().map(|task| task.name.to_string()).collect();
+    if names.is_empty() {
+        names = request.subjects();
+    }
+
+    match (request, &names[..]) {
         (MachineRequest::Query, _) => "list all providers".into(),
         (MachineRequest::Cancel(jid), _) => format!("cancel operation {jid}"),
-        (_, [task]) => format!("{verb} {}", task.name),
-        (_, tasks) => format!("{verb} {}", plural(tasks.len(), "machine")),
+        (_, [name]) => format!("{verb} {name}"),
+        (_, names) => format!("{verb} {}", plural(names.len(), "machine")),
     }
 }
 
 /// Renders the stage of `operation`, or its result once it has finished.
-pub(super) fn stage_badge(operation: &Operation) -> Markup {
+pub(crate) fn stage_badge(operation: &Operation) -> Markup {
     match operation.stage {
         OperationStage::Queued => badge(Tone::Plain, "queued"),
         OperationStage::Inspecting => badge(Tone::Busy, "inspecting"),

@@ -69,8 +69,8 @@ fn overview(text: &str) -> Overview {
         orphans: vec![Orphan { kind: OrphanKind::Unrecorded, name, id, provider, instances }],
         errors: vec![text.into()],
     };
-    let hosts = [minion("web-1")].into();
-    Overview { list, operations: vec![running_operation(text)], hosts, has_cloud_minions: true }
+    let minions = [minion("web-1")].into();
+    Overview { list, operations: vec![running_operation(text)], minions, has_cloud_minions: true }
 }
 
 fn form(fields: Value) -> ChangeForm {
@@ -93,7 +93,7 @@ fn page(overview: &Overview, role: Role) -> String {
 }
 
 #[test]
-fn only_a_machine_with_an_accepted_key_links_to_its_host() {
+fn only_a_machine_with_an_accepted_key_links_to_its_minion() {
     let html = page(&overview("x"), Role::Viewer);
     assert!(html.contains("/ui/minions/web-1") && !html.contains("/ui/minions/web-2"), "{html}");
 }

@@ -31,7 +31,7 @@ def serve(config):
     directory = configuration.imported_options(
         {"rest_cherrypy": listener, "netapi_enable_clients": clients}
     )
-    # `saltern import` leaves out a salt-api without clients, but the tests still sign in there.
+    # The import leaves out a salt-api without clients, but the tests still sign in there.
     imported = configuration.read_yaml(directory / "master.yaml").get("salt_api", {"clients": []})
     master.set_api({**imported, **cluster.API_DEFAULT})
 
@@ -156,7 +156,7 @@ class WheelClient(RunnerClient):
     def __init__(self, opts):
         super().__init__(opts)
         # The tests look for the master's RSA key. The command keeps an existing one.
-        cluster.master_of(opts).run("saltern", "gateway", "init")
+        cluster.master_of(opts).run("saltern", "cluster", "gateway", "init")
 
     def master_call(self, **low):
         return self.cmd_sync(low)

@@ -90,16 +90,16 @@ class Master:
         if provider == "auto":
             # This provider knows no groups.
             users = {name: rules for name, rules in users.items() if not name.endswith("%")}
-        # `saltern import` writes `extra_perms` only for a master that has a salt-api.
+        # `saltern migrate import` writes `extra_perms` only for a master that has a salt-api.
         api = {"rest_cherrypy": {"port": self.api["port"]}, "netapi_enable_clients": ["local"]}
         directory = configuration.imported_options({"external_auth": {"pam": users}, **api})
         if directory != self.access:
             self.access = directory
             rules = directory / "access.yaml"
-            # `saltern import` writes no file if it has left out every rule.
+            # `saltern migrate import` writes no file if it has left out every rule.
             if not rules.exists():
                 rules.write_text("rules: []")
-            self.run("saltern", "access", "push", rules)
+            self.run("saltern", "access", "push", rules, "--yes")
 
     def set_minions(self, minions):
         """Notes the running minions. The first one runs what Salt would run on its master."""
@@ -248,7 +248,7 @@ def start_master(self, *_, **__):
 
 
 def set_up_cluster(master, config):
-    """Takes the steps that are left to an admin after `saltern import`."""
+    """Takes the steps that are left to an admin after `saltern migrate import`."""
     # The masters of Salt's tests have `file_recv` switched on.
     master.configure("file_recv_bytes_max", "100000000")
     if not configuration.is_imported:

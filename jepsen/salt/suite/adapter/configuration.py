@@ -1,7 +1,7 @@
 """Writes the configuration of Saltern's daemons from the one that a test has written for Salt.
 
-The tests of installations get theirs from `saltern import`, as a user would. The tests of modules
-get a translation of a few keys.
+The tests of installations get theirs from `saltern migrate import`, as a user would. The tests of
+modules get a translation of a few keys.
 """
 
 import functools
@@ -23,7 +23,7 @@ PYTHON_DIRECTORIES = """
     _serializers _states _utils
 """.split()
 
-# Whether the daemons are configured by `saltern import`.
+# Whether the daemons are configured by `saltern migrate import`.
 is_imported = False
 
 
@@ -105,11 +105,11 @@ def translated_master(config):
     }
 
 
-# --- saltern import ---
+# --- saltern migrate import ---
 
 
 def adapt_salt_file(config, role):
-    """Edits the test's own file, which `saltern import` and `salt-ssh` read."""
+    """Edits the test's own file, which `saltern migrate import` and `salt-ssh` read."""
     path = pathlib.Path(config["conf_file"])
     original = read_yaml(path)
     options = {key: value for key, value in original.items() if not TEST_MACHINERY.match(key)}
@@ -125,7 +125,7 @@ def adapt_salt_file(config, role):
 
 
 def imported_directory(config, role):
-    """Returns a directory with the files that `saltern import` writes for the test's daemon."""
+    """Returns the directory that `saltern migrate import` writes for the test's daemon."""
     adapt_salt_file(config, role)
     source = pathlib.Path(config["conf_file"]).parent
     files = [source / role, *sorted(source.glob(f"{role}.d/*.conf"))]
@@ -140,7 +140,7 @@ def imported_settings(config, role):
 
 
 def imported_options(options):
-    """Returns the directory that `saltern import` writes for a master with only these options."""
+    """Returns the directory that the import writes for a master with only these options."""
     return import_text(json.dumps(options, default=programs.to_plain))
 
 
@@ -153,8 +153,9 @@ def import_text(text):
 
 @functools.cache
 def run_import(source, role, _contents):
-    """Runs `saltern import`, unless it has already converted these contents."""
+    """Runs `saltern migrate import`, unless it has already converted these contents."""
     output = pathlib.Path(tempfile.mkdtemp(dir="/run"))
-    result = programs.quietly(["saltern", "import", source, "--role", role, "--output-dir", output])
-    assert (output / f"{role}.yaml").exists(), f"saltern import wrote no file: {result.stderr}"
+    words = ["saltern", "migrate", "import", source, "--role", role, "--output-dir", output]
+    result = programs.quietly(words)
+    assert (output / f"{role}.yaml").exists(), f"the import wrote no file: {result.stderr}"
     return output

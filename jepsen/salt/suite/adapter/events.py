@@ -10,7 +10,7 @@ from . import programs
 
 def watch(factory, master):
     """Starts to forward the master's events. Returns the process to terminate afterwards."""
-    words = [f"{programs.DIRECTORY}/saltern", "event", "watch", "-o", "ndjson"]
+    words = [f"{programs.DIRECTORY}/saltern", "event", "follow", "-o", "ndjson"]
     process = subprocess.Popen(
         words, env=master.environment, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
     )

@@ -64,7 +64,7 @@ def quietly(words, environment=None):
     """Runs a program that only the adapter needs, and logs its output if it fails."""
     process = run([str(word) for word in words], environment or {}, recorded=False)
     if process.returncode != 0:
-        # The report of `saltern import` ends with the keys that it has left out.
+        # The report of `saltern migrate import` ends with the keys that it has left out.
         output = (process.stdout + process.stderr)[-LOGGED_CHARS_MAX:]
         log(f"{process.args} exited with {process.returncode}: {output}")
     return process

@@ -56,7 +56,7 @@ pub(super) async fn send(attack: &CostAttack<'_>) -> anyhow::Result<()> {
     let dir = attack.real_cluster.dir.path().join("largest-pillar");
     let changed = std::fs::read_to_string(dir.join("first.sls"))?.replace('v', "w");
     std::fs::write(dir.join("first.sls"), changed)?;
-    let arguments = ["preview", &dir.to_string_lossy(), "rogue-[01]", "--pillar-dir", "."];
+    let arguments = ["plan", "--branch", &dir.to_string_lossy(), "rogue-[01]", "--pillar-dir", "."];
     let printed = describe_output(&attack.real_cluster.saltern(&[0], &arguments)?);
     let verdict = if printed.contains("Minions: ") { Verdict::Accepted } else { Verdict::Failed };
     attack.record(attempt(PreviewBranch::ROUTE), verdict, &printed);

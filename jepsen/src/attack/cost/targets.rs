@@ -11,8 +11,8 @@ use anyhow::{Context, ensure};
 use futures::future::join_all;
 use saltern_api_types::endpoints::{
     AcceptKeys, AddEnrolments, CallRunner, CreateToken, DeleteKeys, DownloadInventoryCsv,
-    DownloadInventoryJson, Endpoint, FreezeMinions, ListAudit, ListEvents, ListHostRevisions,
-    ListHosts, ListJobs, ListMine, ListObstacles, PreviewBranch, PushAutomations, RankHosts,
+    DownloadInventoryJson, Endpoint, FreezeMinions, ListAudit, ListEvents, ListJobs, ListMine,
+    ListMinionRevisions, ListMinions, ListObstacles, PreviewBranch, PushAutomations, RankHosts,
     RejectKeys, ReplaceAccess, ShowGroupStatistics, StoreSecret, SubmitJob, TryRule,
     UnfreezeMinions,
 };
@@ -149,11 +149,11 @@ async fn send_target(
     if target.expression.len() <= QUERY_BYTES_MAX {
         get(attack, ListMine::ROUTE, description, expected, &query).await?;
         get(attack, ShowGroupStatistics::ROUTE, description, expected, &selection).await?;
-        get(attack, ListHostRevisions::ROUTE, description, expected, &selection).await?;
+        get(attack, ListMinionRevisions::ROUTE, description, expected, &selection).await?;
         get(attack, ListObstacles::ROUTE, description, expected, &selection).await?;
         get(attack, RankHosts::ROUTE, description, expected, &selection).await?;
         for entrance in
-            [ListHosts::ROUTE, DownloadInventoryCsv::ROUTE, DownloadInventoryJson::ROUTE]
+            [ListMinions::ROUTE, DownloadInventoryCsv::ROUTE, DownloadInventoryJson::ROUTE]
         {
             get(attack, entrance, description, expected, &selection).await?;
         }

@@ -132,12 +132,12 @@ async fn wait_until_caught_up(testbed: &Testbed, survivor: usize) -> anyhow::Res
         for number in testbed.running() {
             let mut client = testbed.cluster.client(number);
             let response = client.send(ListSettings.consistent().undecoded()).await;
-            newest = response.map_or(newest, |response| response.revision.0.max(newest));
+            newest = response.map_or(newest, |response| response.log_index.0.max(newest));
         }
 
         let mut client = testbed.cluster.client(survivor);
         let applied =
-            client.send(ListSettings.undecoded()).await.map_or(0, |response| response.revision.0);
+            client.send(ListSettings.undecoded()).await.map_or(0, |response| response.log_index.0);
         if newest > 0 && applied >= newest {
             return Ok(());
         }

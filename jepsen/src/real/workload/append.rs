@@ -137,7 +137,7 @@ async fn append(context: WorkloadContext, number: u64, round: SharedRound) {
 
             let (outcome, jid) = match client_context.write(&mut rng, SubmitJob.body(&job)).await {
                 WriteOutcome::Done(response) => {
-                    (OpOutcome::Done(response.revision.0), Some(response.value.jid.to_string()))
+                    (OpOutcome::Done(response.log_index.0), Some(response.value.jid.to_string()))
                 }
                 WriteOutcome::Refused | WriteOutcome::Denied => (OpOutcome::Refused, None),
                 WriteOutcome::Unknown => (OpOutcome::Unknown, None),
@@ -181,7 +181,7 @@ async fn read(context: WorkloadContext, number: u64, round: SharedRound) {
             let complete = response.filter(|response| covers_jobs_since(&response.value, since));
             let outcome = complete
                 .as_ref()
-                .map_or(OpOutcome::Refused, |response| OpOutcome::Done(response.revision.0));
+                .map_or(OpOutcome::Refused, |response| OpOutcome::Done(response.log_index.0));
 
             // Keep only the lists of this round. A refused read has none.
             let lists = complete

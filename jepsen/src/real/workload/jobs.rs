@@ -98,7 +98,7 @@ pub(super) async fn submit(
     let started_at = client_context.now();
     let (outcome, jid) = match client_context.write(rng, SubmitJob.body(job)).await {
         WriteOutcome::Done(response) => {
-            (OpOutcome::Done(response.revision.0), Some(response.value.jid))
+            (OpOutcome::Done(response.log_index.0), Some(response.value.jid))
         }
         WriteOutcome::Refused | WriteOutcome::Denied => (OpOutcome::Refused, None),
         WriteOutcome::Unknown => (OpOutcome::Unknown, None),
@@ -146,7 +146,7 @@ pub(super) async fn read(
             client_context.record(
                 process,
                 op(job),
-                OpOutcome::Done(response.revision.0),
+                OpOutcome::Done(response.log_index.0),
                 started_at,
             );
             done

@@ -63,7 +63,7 @@ pub(super) async fn decide(
     let written = client_context.write(rng, call).await;
     let (outcome, changed) = match written {
         WriteOutcome::Done(response) => {
-            (OpOutcome::Done(response.revision.0), !response.value.changed.is_empty())
+            (OpOutcome::Done(response.log_index.0), !response.value.changed.is_empty())
         }
         // The key is already in that state or does not exist. The request completed without a
         // change.
@@ -87,7 +87,7 @@ pub(super) async fn read(context: &WorkloadContext, process: &str, master: usize
     let response = client_context.read(client.send(ListKeys.consistent())).await;
     let outcome = response
         .as_ref()
-        .map_or(OpOutcome::Refused, |response| OpOutcome::Done(response.revision.0));
+        .map_or(OpOutcome::Refused, |response| OpOutcome::Done(response.log_index.0));
     let keys = response.map(|response| states(&response.value)).unwrap_or_default();
     client_context.record(process, Op::ReadKeys { keys }, outcome, started_at);
 }

@@ -124,7 +124,7 @@ async fn wait_for_commit(
         {
             let returned = response.value.returns.values().next()?;
             return (returned.success && returned.value == Value::Bool(true))
-                .then_some(response.revision.0);
+                .then_some(response.log_index.0);
         }
         wait.pause("it is open").await.ok()?;
     }
@@ -145,7 +145,7 @@ async fn read(
     let response = client_context.read(client.send(call)).await;
     let outcome = response
         .as_ref()
-        .map_or(OpOutcome::Refused, |response| OpOutcome::Done(response.revision.0));
+        .map_or(OpOutcome::Refused, |response| OpOutcome::Done(response.log_index.0));
     let counter = response.as_ref().and_then(|response| numbers(&response.value).remove(minion));
     let op = Op::ReadMine { minion: minion.to_owned(), consistent, counter };
     client_context.record(process, op, outcome, started_at);

@@ -50,7 +50,7 @@ pub(super) async fn run(context: WorkloadContext, number: usize) {
             .await;
         let (outcome, revision) = match &written {
             WriteOutcome::Done(response) => {
-                (OpOutcome::Done(response.revision.0), response.revision.0)
+                (OpOutcome::Done(response.log_index.0), response.log_index.0)
             }
             WriteOutcome::Refused | WriteOutcome::Denied => (OpOutcome::Refused, 0),
             WriteOutcome::Unknown => (OpOutcome::Unknown, 0),
@@ -98,7 +98,7 @@ pub(super) async fn read(
     let response = client_context.read(client.send(call.undecoded())).await;
     let (outcome, stale, values) = match &response {
         Some(response) => (
-            OpOutcome::Done(response.revision.0),
+            OpOutcome::Done(response.log_index.0),
             response.stale_ms.is_some(),
             values(&response.value),
         ),
@@ -115,7 +115,7 @@ pub(super) async fn read(
         client_context.sleep_random(rng, 40..80).await;
     }
 
-    response.map_or(0, |response| response.revision.0)
+    response.map_or(0, |response| response.log_index.0)
 }
 
 /// Extracts the value of each register from a master's `settings`, by name. A register that the

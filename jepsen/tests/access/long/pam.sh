@@ -46,7 +46,7 @@ rules:
   - {provider: pam, groups: [web], role: operator, functions: [test.ping], targets: ['web-*']}
   - {provider: pam, groups: [db], role: operator, functions: [test.version], targets: ['db-*']}
 END
-until saltern access push access.yaml; do sleep 1; done
+until saltern access push access.yaml --yes; do sleep 1; done
 pinned=$(saltern cluster status -o json | grep -oP '"ca_fingerprint": *"\K[^"]+')
 for id in web-1 db-1; do
     systemd-run /opt/saltern-minion run --id $id --data-dir /tmp/$id --master 127.0.0.1 \

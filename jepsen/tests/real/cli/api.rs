@@ -32,7 +32,7 @@ const EXCLUDED_OPERATIONS: [&str; 9] = [
     "post_drill",
     "get_events",
     "get_jobs_jid_events",
-    "get_snapshot",
+    "get_backup",
     "post_cluster_join",
 ];
 
@@ -212,7 +212,7 @@ async fn token_permissions_apply_at_every_master_until_revoked_and_are_audited()
         (0, &ci, &["run", "minion-1", "cmd.run", "true"], 77, "is not allowed to run cmd.run"),
         (0, &ci, &["run", "absent", "test.ping"], 77, "matches no minions"),
         (1, &ci, &["config", "set", "job_ttl_ms", "5"], 77, "needs the role admin"),
-        (1, &ci, &["snapshot", "save", &archive], 77, "needs the role admin"),
+        (1, &ci, &["backup", "save", &archive], 77, "needs the role admin"),
         (1, &wrong_token, &["token", "whoami"], 77, "unknown"),
     ] {
         let output = saltern(&test_cluster, number, token, arguments)?;
@@ -227,7 +227,7 @@ async fn token_permissions_apply_at_every_master_until_revoked_and_are_audited()
     let events_file = test_cluster.dir.path().join("told");
     let mut command = Command::new(&test_cluster.cluster.fleet.binaries().cli);
     command
-        .args(["event", "watch", "-o", "ndjson"])
+        .args(["event", "follow", "-o", "ndjson"])
         .env("SALTERN_SERVER", api_url(&test_cluster, 1))
         .env("SALTERN_TOKEN", &ci);
     command
@@ -315,8 +315,8 @@ async fn token_permissions_apply_at_every_master_until_revoked_and_are_audited()
     Ok(())
 }
 
-/// Returns the events that `saltern event watch` has written to `file` so far, each as `((log
-/// revision, position within that revision), tag)`. An incomplete last line is ignored.
+/// Returns the events that `saltern event follow` has written to `file` so far, each as `((log
+/// index, position within that entry), tag)`. An incomplete last line is ignored.
 fn read_events(file: &Path) -> anyhow::Result<Vec<((u64, u64), String)>> {
     let text = std::fs::read_to_string(file)?;
     let complete_lines = text.rfind('\n').map_or("", |end| &text[..end]);
@@ -326,7 +326,7 @@ fn read_events(file: &Path) -> anyhow::Result<Vec<((u64, u64), String)>> {
         let number =
             |name: &str| event[name].as_u64().with_context(|| format!("no {name} in {line}"));
         let tag = event["tag"].as_str().context("no tag")?.to_owned();
-        Ok(((number("revision")?, number("position")?), tag))
+        Ok(((number("log_index")?, number("position")?), tag))
     };
     complete_lines.lines().map(parse).collect()
 }
@@ -355,9 +355,9 @@ async fn wait_for_event(file: &Path, tag: &str) -> anyhow::Result<()> {
         .await
 }
 
-/// Checks that `saltern event watch` continues at another master when its own master dies, and that
-/// it delivers each event exactly once. An event's position is its Raft log index (revision) and
-/// its place within that entry.
+/// Checks that `saltern event follow` continues at another master when its own master dies, and
+/// that it delivers each event exactly once. An event's position is its Raft log index and its
+/// place within that entry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_event_stream_resumes_at_another_master_without_gaps_or_duplicates() -> anyhow::Result<()>
 {
@@ -379,7 +379,7 @@ async fn an_event_stream_resumes_at_another_master_without_gaps_or_duplicates() 
         .collect();
     let mut command = Command::new(&test_cluster.cluster.fleet.binaries().cli);
     command
-        .args(["event", "watch", "--tag", "salt/job/*", "-o", "ndjson"])
+        .args(["event", "follow", "--tag", "salt/job/*", "-o", "ndjson"])
         .env("SALTERN_SERVER", sockets.join(","));
     command.stdout(std::fs::File::create(&events_file)?).stderr(Stdio::null()).stdin(Stdio::null());
     let mut watcher = KillOnDropChild(command.spawn()?);
@@ -439,8 +439,8 @@ async fn an_event_stream_resumes_at_another_master_without_gaps_or_duplicates() 
     }
 
     // A later client can replay the last 20 events from their position, at either surviving master.
-    let ((revision, position), tag) = events.iter().rev().nth(20).context("many events")?;
-    let from = format!("{revision}.{position}");
+    let ((log_index, position), tag) = events.iter().rev().nth(20).context("many events")?;
+    let from = format!("{log_index}.{position}");
     let expected_tags: Vec<String> =
         events.iter().rev().take(20).rev().map(|(_, tag)| tag.clone()).collect();
     for number in [1, 2] {
@@ -448,8 +448,8 @@ async fn an_event_stream_resumes_at_another_master_without_gaps_or_duplicates() 
             &[number],
             &[
                 "event",
-                "watch",
-                "--from",
+                "follow",
+                "--after",
                 &from,
                 "--tag",
                 "salt/job/*",
@@ -474,7 +474,7 @@ async fn an_event_stream_resumes_at_another_master_without_gaps_or_duplicates() 
 
     // An invalid position is a usage error (exit code 64) whose message shows an example of a valid
     // one.
-    let invalid = test_cluster.saltern(&[1], &["event", "watch", "--from", "yesterday"])?;
+    let invalid = test_cluster.saltern(&[1], &["event", "follow", "--after", "yesterday"])?;
     ensure!(
         invalid.status.code() == Some(64) && describe_output(&invalid).contains("4711.0"),
         "{}",

@@ -67,68 +67,86 @@ impl Scenario {
     fn empty_lists_say_what_to_do(&self) -> anyhow::Result<()> {
         for (command, note) in [
             ("automation list", "There are no automations."),
-            ("schedule list", "The cluster has no schedules."),
-            ("returner list", "There are no returners."),
-            ("peer list", "No minion may make peer calls."),
-            ("beacon list '*'", "The minions that answered have no beacons."),
+            ("automation list --kind schedule", "The cluster has no schedules."),
+            ("automation list --kind returner", "There are no returners."),
+            ("automation list --kind peer", "No minion may make peer calls."),
+            ("automation list --kind beacon '*'", "The minions that answered have no beacons."),
         ] {
             self.check(&format!("saltern {command}"), 0, &[note])?;
         }
 
-        let no_target = "a target option needs a target; add --minions TARGET";
-        self.check("saltern schedule list -G", 64, &[no_target])?;
-        self.check("saltern beacon list absent", 2, &[]).map(drop)
+        let no_target = "a target option needs a target; add TARGET";
+        self.check("saltern automation list --kind schedule -G", 64, &[no_target])?;
+        self.check("saltern automation list --kind beacon absent", 2, &[]).map(drop)
     }
 
     fn a_schedule_shows_its_last_and_next_run(&self) -> anyhow::Result<()> {
-        self.shell.retry("saltern schedule list | grep -E '^nightly .* active +none +2.*Z$'")?;
-        self.run("saltern schedule list | grep -E '^broken .* disabled +none +none$'")?;
+        self.shell.retry(
+            "saltern automation list --kind schedule | grep -E '^nightly .* active +none +2.*Z$'",
+        )?;
+        self.run(
+            "saltern automation list --kind schedule | grep -E '^broken .* disabled +none +none$'",
+        )?;
 
-        self.check("saltern schedule run nightly", 0, &["requested by", "opened job"])?;
-        self.run("saltern schedule list | grep -E '^nightly .* every day +active +2.*Z +2.*Z$'")?;
-        self.check("saltern schedule show nightly", 0, &["opened job", "next run", "hunter2"])?;
-        self.check("saltern schedule history nightly --limit 1", 0, &["opened", "add --before"])?;
+        self.check("saltern automation run nightly", 0, &["requested by", "opened job"])?;
+        self.run(
+            "saltern automation list --kind schedule | \
+             grep -E '^nightly .* every day +active +2.*Z +2.*Z$'",
+        )?;
+        self.check("saltern automation show nightly", 0, &["opened job", "next run", "hunter2"])?;
+        self.check("saltern automation history nightly --limit 1", 0, &["opened", "add --before"])?;
         self.has_metric("saltern_schedule_runs_total{schedule=\"nightly\"} 1")?;
 
-        self.check("saltern schedule run broken", 1, &["failed: "])?;
+        self.check("saltern automation run broken", 1, &["failed: "])?;
         self.check("saltern cluster status", 0, &["the schedule had a failure at"])?;
         self.has_metric("saltern_schedule_failing{schedule=\"broken\"} 1.0")?;
 
         // The reactor's commands and alerts are not about schedules.
-        self.check("saltern reactor list", 0, &["There are no rules."])?;
-        self.check("saltern reactor history nightly", 64, &["is not a rule; see its kind with"])?;
+        self.check("saltern automation list --kind rule", 0, &["There are no rules."])?;
+        let no_rule = "works only for a rule, but \"nightly\" is of the kind schedule";
+        self.check("saltern automation try nightly", 64, &[no_rule])?;
         self.run(&format!("lacks 'rule=\"' {}", self.metrics_command())).map(drop)
     }
 
     fn a_schedule_can_be_paused_and_reset(&self) -> anyhow::Result<()> {
-        self.run("saltern schedule pause nightly | grep 'paused by .* none$'")?;
+        self.run("saltern automation pause nightly | grep 'paused by .* none$'")?;
         self.check("saltern cluster status", 0, &["it does not run until you run"])?;
         self.has_metric("saltern_schedule_paused{schedule=\"nightly\",reason=\"operator\"} 1")?;
 
-        self.run("saltern schedule reset nightly")?;
-        self.check("saltern schedule resume nightly", 0, &["active"])?;
-        self.shell.retry("saltern schedule list | grep -E '^nightly .*Z +2.*Z$'")?;
+        self.run("saltern automation reset nightly")?;
+        self.check("saltern automation resume nightly", 0, &["active"])?;
+        self.shell
+            .retry("saltern automation list --kind schedule | grep -E '^nightly .*Z +2.*Z$'")?;
 
-        self.check("saltern schedule pause pgjsonb", 64, &["\"pgjsonb\" is not a schedule"])?;
-        self.check("saltern schedule run typo", 1, &["no schedule is named \"typo\""])?;
+        let no_schedule = "works only for a schedule, but \"pgjsonb\" is of the kind returner";
+        self.check("saltern automation run pgjsonb", 64, &[no_schedule])?;
+        self.check("saltern automation run typo", 2, &["no schedule is named \"typo\""])?;
         self.check("saltern audit -o json", 0, &["schedule.run", "schedule.reset"]).map(drop)
     }
 
     fn a_returner_shows_why_it_cannot_write(&self) -> anyhow::Result<()> {
-        self.shell.retry("saltern returner list | grep '^pgjsonb .* waiting, .*failing'")?;
+        self.shell.retry(
+            "saltern automation list --kind returner | grep '^pgjsonb .* waiting, .*failing'",
+        )?;
         let expected = ["waiting for the destination", "last failure", "port: 1"];
-        self.check("saltern returner show pgjsonb", 0, &expected)?;
+        self.check("saltern automation show pgjsonb", 0, &expected)?;
         self.run("saltern cluster status 2>&1 | grep -E 'returner (had a failure|is stalled)'")?;
         self.has_metric("saltern_returner_failing{returner=\"pgjsonb\"} 1.0")?;
         self.has_metric("saltern_returner_written_total{returner=\"pgjsonb\"} 0")
     }
 
     fn peers_show_their_permissions(&self) -> anyhow::Result<()> {
-        self.run("saltern peer list | grep -E '^minion-1 +test.ping +minion-2$'")?;
-        self.check("saltern peer list", 0, &["manage.up", "(runner)"])?;
+        self.run(
+            "saltern automation list --kind peer | grep -E '^minion-1 +test.ping +minion-2$'",
+        )?;
+        self.check("saltern automation list --kind peer", 0, &["manage.up", "(runner)"])?;
 
         self.run("saltern automation pause peers")?;
-        self.check("saltern peer list", 0, &["every peer call is refused at the moment"])?;
+        self.check(
+            "saltern automation list --kind peer",
+            0,
+            &["every peer call is refused at the moment"],
+        )?;
         self.check("saltern cluster status", 0, &["peer calls are refused until you run"])?;
         self.has_metric("saltern_peer_calls_paused 1")
     }
@@ -136,22 +154,27 @@ impl Scenario {
     fn minions_list_their_schedules_and_beacons(&self) -> anyhow::Result<()> {
         self.run("saltern run minion-1 schedule.add own function=test.ping hours=1")?;
         self.shell.retry(
-            "saltern schedule list --minions 'minion-*' | \
+            "saltern automation list --kind schedule 'minion-*' | \
              grep -E '^minion-1 +own +test.ping +hours=1 .*active +2.*Z +2.*Z +0$'",
         )?;
         self.shell.retry("saltern job list --user schedule | grep own")?;
 
         self.run("saltern run minion-1 beacons.add memusage '[{percent: 0%}, {interval: 3600}]'")?;
         self.shell.retry(
-            "saltern beacon list 'minion-*' | grep -E '^minion-1 +memusage +running .* 1$'",
+            "saltern automation list --kind beacon 'minion-*' | \
+             grep -E '^minion-1 +memusage +running .* 1$'",
         )?;
         self.shell.retry("saltern event list --tag 'salt/beacon/*' | grep memusage").map(drop)
     }
 
     fn failed_jobs_and_drift_are_reported(&self) -> anyhow::Result<()> {
-        self.run("saltern schedule run fails")?;
+        self.run("saltern automation run fails")?;
         self.has_metric("saltern_schedule_failed_minions{schedule=\"fails\"} 1.0")?;
-        self.check("saltern schedule list", 0, &["disabled, job failed on 1 minion"])?;
+        self.check(
+            "saltern automation list --kind schedule",
+            0,
+            &["disabled, job failed on 1 minion"],
+        )?;
         self.doctor_says(&[
             "the schedule's job",
             "did not succeed on a minion",
@@ -160,10 +183,10 @@ impl Scenario {
 
         self.run("mkdir tree; echo \"$LAB/a: {file.managed: [contents: a]}\" > tree/a.sls")?;
         self.run("saltern files push tree && saltern run minion-1 state.apply a")?;
-        self.run("echo b > a; saltern schedule run drift")?;
+        self.run("echo b > a; saltern automation run drift")?;
         self.has_metric("saltern_schedule_drifted_minions{schedule=\"drift\"} 1")?;
         self.run("echo a > a")?;
-        self.shell.retry("saltern schedule run drift | grep 'opened job'")?;
+        self.shell.retry("saltern automation run drift | grep 'opened job'")?;
         self.has_metric("saltern_schedule_drifted_minions{schedule=\"drift\"} 0")
     }
 
@@ -184,7 +207,10 @@ impl Scenario {
         has_counts(1)?;
         let problems = "1 invalid definition, 1 failing beacon, 1 missed schedule";
         self.check("saltern minion list", 0, &[problems])?;
-        self.shell.retry("saltern job list --user schedule | grep -A1 Returners: | grep typo")?;
+        self.shell.retry(
+            "jid=$(saltern job list --user schedule | grep -Fm1 '(lost)' | cut -d' ' -f1) && \
+             saltern job show $jid | grep -A1 Returners: | grep typo",
+        )?;
         self.doctor_says(&[
             "minion-2: minions: a schedule or beacon is invalid, so it does not run",
             "minion-2: beacons: a beacon is failing, so its events are missing",
@@ -210,17 +236,18 @@ impl Scenario {
         };
 
         let viewer = as_token("viewer", "--role viewer")?;
-        self.run(&format!("{viewer} schedule show nightly > shown && ! grep hunter2 shown"))?;
-        self.run(&format!("{viewer} returner show pgjsonb > shown && ! grep 127.0.0.1 shown"))?;
+        self.run(&format!("{viewer} automation show nightly > shown && ! grep hunter2 shown"))?;
+        self.run(&format!("{viewer} automation show pgjsonb > shown && ! grep 127.0.0.1 shown"))?;
         for verb in ["run", "pause", "resume", "reset"] {
-            let command = format!("{viewer} schedule {verb} nightly");
+            let command = format!("{viewer} automation {verb} nightly");
             self.check(&command, 77, &["needs the role admin"])?;
         }
-        self.check(&format!("{viewer} beacon list minion-1"), 77, &[])?;
+        self.check(&format!("{viewer} automation list --kind beacon minion-1"), 77, &[])?;
 
         let narrow = as_token("narrow", "--role viewer --target minion-2")?;
-        for noun in ["schedule", "returner", "peer"] {
-            self.check(&format!("{narrow} {noun} list"), 77, &["the cluster's automations"])?;
+        for kind in ["schedule", "returner", "peer"] {
+            let command = format!("{narrow} automation list --kind {kind}");
+            self.check(&command, 77, &["the cluster's automations"])?;
         }
         Ok(())
     }
@@ -249,10 +276,10 @@ impl Scenario {
             browser.tab_to(control)?;
             browser.press("Enter")?;
         }
-        let runs = "saltern schedule history nightly | grep -c 'opened job' | grep -x 2";
+        let runs = "saltern automation history nightly | grep -c 'opened job' | grep -x 2";
         self.shell.retry(runs)?;
 
-        let jid = self.run("saltern schedule history nightly | grep -o -m1 '[0-9]\\{20\\}'")?;
+        let jid = self.run("saltern automation history nightly | grep -o -m1 '[0-9]\\{20\\}'")?;
         browser.open(&format!("{site}/jobs/{jid}"))?;
         browser.wait_for("schedule nightly, due at").map(drop)
     }

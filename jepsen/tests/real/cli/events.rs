@@ -31,8 +31,10 @@ async fn events_and_webhooks_outlive_a_rotation_and_the_death_of_all_masters() -
     let first = check_sending(&shell)?;
     check_webhooks(&shell, &urls)?;
     shell.retry("salt minion-1 test.arg one k=2")?;
-    let before = shell.run(&format!("saltern event list --after {first} --tag 'salt/job/*'"))?;
-    ensure!(before.contains(r#""fun_args":["one",{"__kwarg__":true,"k":2}]"#), "{before}");
+    let list = format!("saltern event list --after {first} --tag 'salt/job/*'");
+    let table = shell.run(&list)?;
+    ensure!(table.contains(r#""fun_args":["one",{"__kwarg__":true,"k":2}]"#), "{table}");
+    let before = shell.run(&format!("{list} -o ndjson"))?;
 
     shell.run("saltern cluster rotate-secrets --yes")?;
     for number in 0..3 {
@@ -52,7 +54,7 @@ async fn events_and_webhooks_outlive_a_rotation_and_the_death_of_all_masters() -
     shell.retry("saltern event send deploy/last --request-id 0123456789abcdef0123456789abcdef")?;
     for master in &test_cluster.cluster.fleet.masters {
         let watch = format!(
-            "SALTERN_SERVER=unix://{} saltern event watch --from {first} --tag '*deploy/*' \
+            "SALTERN_SERVER=unix://{} saltern event follow --after {first} --tag '*deploy/*' \
              --count 4 | cut -f1",
             master.socket().display()
         );
@@ -61,7 +63,7 @@ async fn events_and_webhooks_outlive_a_rotation_and_the_death_of_all_masters() -
         ensure!(tags == expected, "{tags}");
     }
 
-    let after = shell.run(&format!("saltern event list --after {first} --tag 'salt/job/*'"))?;
+    let after = shell.run(&format!("{list} -o ndjson"))?;
     ensure!(after.starts_with(&before), "{before}\n\n{after}");
     shell.check_output(
         "saltern event list --since 1h --tag 'deploy/*' --limit 1",
@@ -69,7 +71,7 @@ async fn events_and_webhooks_outlive_a_rotation_and_the_death_of_all_masters() -
         &["/first"],
     )?;
 
-    shell.run("saltern webhook delete shop --yes")?;
+    shell.run("saltern event webhook delete shop --yes")?;
     let deleted = post(&urls[0], "shop", &github_headers("delivery-3"));
     shell.check_output(&deleted, 0, &["status 401"])?;
     Ok(())
@@ -99,7 +101,7 @@ async fn a_stream_that_breaks_before_its_first_event_misses_nothing() -> anyhow:
     // Once the event is deleted, a stream from the same start reports the gap.
     shell.run("saltern config set keep_events_bytes 1048576")?;
     shell.run("for n in $(seq 20); do saltern event send big n=$(printf 'x%060000d' $n); done")?;
-    let watch = format!("saltern event watch --from {} --count 1", start.unwrap_or_default());
+    let watch = format!("saltern event follow --after {} --count 1", start.unwrap_or_default());
     shell.check_output(&watch, 0, &["salt/gap", "the cluster has deleted them"])?;
     shell.check_output("saltern event list --after 0.0 --limit 1", 0, &["already been deleted"])?;
     Ok(())
@@ -131,7 +133,7 @@ fn check_sending(shell: &Shell) -> anyhow::Result<String> {
 /// Creates a webhook of each kind. Sends the events `salt/deploy/shop` and `salt/deploy/shop/push`,
 /// and others with the default prefix.
 fn check_webhooks(shell: &Shell, urls: &[String]) -> anyhow::Result<()> {
-    let create = format!("echo {SECRET} | saltern webhook create --secret-stdin");
+    let create = format!("echo {SECRET} | saltern event webhook create --secret-stdin");
     shell.run(&format!("{create} shop --kind github --tag-prefix salt/deploy/shop"))?;
     shell.run(&format!("{create} lab --kind gitlab"))?;
 
@@ -157,7 +159,7 @@ fn check_webhooks(shell: &Shell, urls: &[String]) -> anyhow::Result<()> {
     let list = "saltern event list --consistent --tag 'salt/netapi/hook/*'";
     let events = shell.check_output(list, 0, &["hook/lab", "hook/ci", r#"{"version":42}"#])?;
     ensure!(!events.contains(SECRET), "{events}");
-    ensure!(!shell.run("saltern webhook list -o json")?.contains(SECRET));
+    ensure!(!shell.run("saltern event webhook list -o json")?.contains(SECRET));
 
     let metrics = format!(
         "curl -sS --noproxy '*' --cacert $LAB/master-1/data/ca.pem -H \"Authorization: Bearer \

@@ -41,7 +41,10 @@ async fn imported_rules_schedules_and_defaults_work_as_in_salt() -> anyhow::Resu
     }
 
     let push = "saltern automation push $LAB/new/automation.yaml --yes";
-    println!("{}", shell.run("saltern import $LAB/etc --output-dir $LAB/new --salt-version 3006")?);
+    println!(
+        "{}",
+        shell.run("saltern migrate import $LAB/etc --output-dir $LAB/new --salt-version 3006")?
+    );
     shell.retry("saltern files push --reactor $LAB/r")?;
     shell.retry(push)?;
 
@@ -54,11 +57,15 @@ async fn imported_rules_schedules_and_defaults_work_as_in_salt() -> anyhow::Resu
     shell.check_output(interrupt, 0, &["tick has never been started"])?;
 
     // The schedule has not run beside the rules, and the same file does not pause it again.
-    shell.check_output("saltern schedule history tick 2>&1", 0, &["No runs found."])?;
-    shell.run(&format!("saltern schedule resume --all && {push}"))?;
+    shell.check_output("saltern automation history tick 2>&1", 0, &["No runs found."])?;
+    shell.run(&format!("saltern automation resume --all --kind schedule && {push}"))?;
     shell.retry("saltern event list | grep -w tick")?;
     shell.run(interrupt)?;
-    shell.check_output("saltern schedule resume --all 2>&1", 0, &["No schedule is paused."])?;
+    shell.check_output(
+        "saltern automation resume --all --kind schedule 2>&1",
+        0,
+        &["No automation was resumed."],
+    )?;
 
     // The commands obey the defaults, unless a flag overrides them.
     let keys = saltern_wire::value::from_yaml(&shell.run("cat $LAB/new/master.yaml")?)?;
@@ -75,5 +82,5 @@ async fn imported_rules_schedules_and_defaults_work_as_in_salt() -> anyhow::Resu
     shell.run("salt-key -y -d minion-2")?;
     fleet.start_minion(1)?;
     shell.retry("test -e $LAB/greeted")?;
-    shell.run("saltern reactor history salt/auth | grep key.accept").map(drop)
+    shell.run("saltern automation history salt/auth | grep key.accept").map(drop)
 }

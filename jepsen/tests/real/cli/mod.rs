@@ -4,6 +4,7 @@ pub mod api;
 mod automations;
 mod demo;
 mod events;
+mod everyday;
 mod imported;
 mod orchestration_states;
 mod orchestrations;

@@ -61,7 +61,7 @@ impl Scenario {
         self.check("saltern orchestration list", 0, &["No orchestrations found."])?;
         for verb in ["show", "follow", "result", "pause", "kill"] {
             let line = format!("saltern orchestration {verb} {unknown}");
-            self.check(&line, 1, &["there is no orchestration"])?;
+            self.check(&line, 2, &["there is no orchestration"])?;
         }
 
         self.check("saltern orchestration start gated test=True", 64, &["is not an SLS name"])?;
@@ -86,7 +86,8 @@ impl Scenario {
         self.check("salt-run jobs.list_jobs search_function='runner.*'", 0, &[&jid])?;
         self.check("salt-run jobs.last_run function='runner.*'", 0, &[&jid])?;
         self.check(&format!("salt-run jobs.exit_success {jid}"), 0, &["False"])?;
-        self.check(&format!("saltern job show {jid}"), 1, &["is not a job on minions"])?;
+        self.check(&format!("saltern job show {jid}"), 0, &["failed   fails", "Status: failed"])?;
+        self.check(&format!("saltern job why {jid}"), 2, &["is not a job on minions"])?;
         self.check(&format!("saltern doctor --no-local | grep {jid}"), 0, &["failed"])?;
         self.has_metric("saltern_orchestrations_ended_total{status=\"failed\"} 1")?;
 
@@ -103,7 +104,7 @@ impl Scenario {
         self.check(&command("result"), 1, &["has no result yet; to wait for it"])?;
         self.check(&format!("salt-run jobs.lookup_jid {jid}"), 0, &["has no result yet"])?;
         self.check("salt-run jobs.active", 0, &[&jid, "runner.state.orchestrate"])?;
-        self.check(&format!("saltern job pause {jid}"), 1, &["use `saltern orchestration`"])?;
+        self.check(&format!("saltern job pause {jid}"), 2, &["use `saltern orchestration`"])?;
         self.has_metric("saltern_orchestrations_open{status=\"running\"} 1")?;
 
         // A signal ends only the following.

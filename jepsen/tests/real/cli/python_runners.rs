@@ -143,8 +143,11 @@ async fn the_jobs_of_a_runner_have_the_current_permissions_of_its_caller() -> an
 
     // A rule, and an orchestration.
     shell.run("saltern automation push $LAB/rules.yaml --yes && saltern event send shop '{}'")?;
-    shell.retry("saltern job list | grep 'rule shop'")?;
-    shell.retry("saltern reactor history shop | grep 'AuthorizationError.*status.uptime'")?;
+    shell.retry(
+        "for jid in $(saltern job list | grep -o '^ *[0-9]\\{20\\}'); do saltern job show $jid; \
+         done | grep 'rule shop'",
+    )?;
+    shell.retry("saltern automation history shop | grep 'AuthorizationError.*status.uptime'")?;
     shell.check_output("salt-run state.orchestrate step", 0, &["stepped"])?;
 
     // A frozen host.

@@ -68,11 +68,11 @@ impl ReactorScenario {
 
         self.push_reaction(REACTION)?;
         self.check("saltern automation push rules.yaml < /dev/null", 64, &["pass --yes"])?;
-        self.check("saltern reactor list", 0, &["There are no rules."]).map(drop)
+        self.check("saltern automation list --kind rule", 0, &["There are no rules."]).map(drop)
     }
 
     fn a_rule_can_be_tried_before_it_is_pushed(&self) -> anyhow::Result<()> {
-        let try_shop = "saltern reactor try --file rules.yaml 'shop/*'";
+        let try_shop = "saltern automation try --file rules.yaml 'shop/*'";
         self.check(try_shop, 2, &["No stored event matches the rule"])?;
 
         self.send("shop/minion-1/early")?;
@@ -94,11 +94,11 @@ impl ReactorScenario {
         self.run("echo 'reactor: [shop/*: {files: [shop.sls], max_age: 1h}]' > next.yaml")?;
         let changed = ["delete other", "change shop/*", "max_age: 1h", "This was a dry run"];
         self.check("saltern automation push next.yaml --dry-run", 0, &changed)?;
-        self.check("saltern reactor list", 0, &["other", "shop/*", "active"])?;
+        self.check("saltern automation list --kind rule", 0, &["other", "shop/*", "active"])?;
 
         let unknown = "no automation is named \"typo\"; list them with";
-        self.check("saltern automation show typo", 1, &[unknown])?;
-        self.check("saltern reactor history typo", 1, &[unknown]).map(drop)
+        self.check("saltern automation show typo", 2, &[unknown])?;
+        self.check("saltern automation history typo", 2, &[unknown]).map(drop)
     }
 
     /// Returns the id of an event, and the jid of its reaction.
@@ -106,16 +106,17 @@ impl ReactorScenario {
         self.send("shop/minion-2/first")?;
         self.shell.retry("grep -x shop/minion-2/first $LAB/ran")?;
         let event = self.newest_event()?;
-        let jid = self.run("saltern reactor history 'shop/*' | grep -o '[0-9]\\{20\\}'")?;
+        let jid = self.run("saltern automation history 'shop/*' | grep -o '[0-9]\\{20\\}'")?;
 
         let cause = format!("rule shop/*, after event {event} (shop/minion-2/first)");
-        for verb in [format!("show {jid}"), format!("why {jid}"), "list".to_owned()] {
-            self.check(&format!("saltern job {verb}"), 0, &[&cause])?;
+        for verb in ["show", "why"] {
+            self.check(&format!("saltern job {verb} {jid}"), 0, &[&cause])?;
         }
+        self.run(&format!("saltern job list | grep '^{jid} ' | grep -F '(shop/*)'"))?;
 
         let opened = format!("opened job {jid}");
         self.check(&format!("saltern event why {event}"), 0, &[&opened, "rule other: "])?;
-        self.check("saltern event why 1.99", 1, &["not found; check the id with"])?;
+        self.check("saltern event why 1.99", 2, &["not found; check the id with"])?;
         let invalid = "is not the id of an event; an id looks like";
         self.check(&self.curl(&ExplainEvent::PATH.replace("{id}", "latest")), 0, &[invalid])?;
 
@@ -135,7 +136,7 @@ impl ReactorScenario {
         self.check("grep late ran", 1, &[])?;
         self.run("saltern automation resume --all")?;
         self.shell.retry("grep -x shop/minion-1/late $LAB/ran")?;
-        self.check("saltern reactor history 'shop/*' --limit 1", 0, &["late", "add --before"])?;
+        self.check("saltern automation history 'shop/*' --limit 1", 0, &["late", "add --before"])?;
 
         let audited = ["automation.push", "automation.pause", "automation.resume"];
         self.check("saltern audit -o json", 0, &audited).map(drop)
@@ -143,16 +144,16 @@ impl ReactorScenario {
 
     fn a_failure_is_reported_and_can_be_retried(&self) -> anyhow::Result<()> {
         self.send("shop/absent/retried")?;
-        self.shell.retry("saltern reactor history 'shop/*' | grep failed")?;
+        self.shell.retry("saltern automation history 'shop/*' | grep failed")?;
         self.check("saltern automation show 'shop/*'", 0, &["last failure"])?;
-        self.run("saltern reactor list | grep '^shop/.* active, failing'")?;
+        self.run("saltern automation list --kind rule | grep '^shop/.* active, failing'")?;
         self.check("saltern doctor --no-local || true", 0, &["the rule had a failure at"])?;
         self.has_metric("saltern_reactor_rule_failing{rule=\"shop/*\"} 1")?;
         self.has_metric("saltern_reactor_failures_total{rule=\"shop/*\"} 1")?;
         self.has_metric("saltern_reactor_rule_failing{rule=\"other\"} 0")?;
         self.has_metric("saltern_reactor_lag_seconds{rule=\"other\"} 0.0")?;
 
-        let retry = format!("saltern reactor retry 'shop/*' {}", self.newest_event()?);
+        let retry = format!("saltern automation retry 'shop/*' {}", self.newest_event()?);
         self.push_reaction(&REACTION.replace("{{ tag.split('/')[1] }}", "minion-1"))?;
         self.check(&retry, 0, &["opened job"])?;
         self.shell.retry("grep -x shop/absent/retried $LAB/ran")?;
@@ -164,27 +165,32 @@ impl ReactorScenario {
     fn a_failed_job_fails_its_rule_until_it_is_retried(&self) -> anyhow::Result<()> {
         self.push_reaction(FAILING_REACTION)?;
         self.send("other/failing")?;
-        self.shell.retry("saltern reactor history other | grep ', which failed on minion-'")?;
+        self.shell.retry("saltern automation history other | grep ', which failed on minion-'")?;
         self.shell.retry("test -s $LAB/restarted")?;
 
-        self.run("saltern reactor list | grep -E '^other +rule +active, failing +none +1 +1 '")?;
+        self.run(
+            "saltern automation list --kind rule | grep -E '^other +active, failing +none +1 +1 '",
+        )?;
         self.has_metric("saltern_reactor_rule_failing{rule=\"other\"} 1")?;
         let warning = ["the rule's job", "did not succeed on a minion", "saltern job why"];
         self.check("saltern doctor --no-local || true", 0, &warning)?;
-        let event = self.run("saltern reactor history other | awk 'NR == 1 { print $1 }'")?;
+        let event = self.run("saltern automation history other | awk 'NR == 2 { print $1 }'")?;
         self.check(&format!("saltern event why {event}"), 0, &["1 of 1 actions failed"])?;
 
         let mut browser = self.browser()?;
-        browser.open(&format!("{}/ui/automations/other", self.address()))?;
+        browser.wait_for("did not succeed on a minion")?;
+        anyhow::ensure!(!browser.text()?.contains('`'), "the home page shows a backtick");
+        browser.tab_to(".troubles a[href='/ui/automations/other']")?;
+        browser.press("Enter")?;
         for text in ["failing", "failed on minion-"] {
             let badges = "[...document.querySelectorAll('.state.bad')]";
             browser
                 .wait(text, &format!("{badges}.some(one => one.innerText.includes('{text}'))"))?;
         }
 
-        let retry = format!("saltern reactor retry other {event}");
+        let retry = format!("saltern automation retry other {event}");
         self.check(&format!("touch fixed; {retry}"), 0, &["and was retried"])?;
-        self.shell.retry("saltern reactor history other | grep ', which succeeded'")?;
+        self.shell.retry("saltern automation history other | grep ', which succeeded'")?;
         self.run("test $(wc -l < restarted) = 2")?;
         self.has_metric("saltern_reactor_rule_failing{rule=\"other\"} 0")?;
         self.run(&format!("! {retry}")).map(drop)
@@ -203,7 +209,7 @@ impl ReactorScenario {
 
         self.shell.retry("grep -x shop/minion-1/before $LAB/ran && grep /after $LAB/ran")?;
         let expected = ["shop.sls: the template exceeds the limit of 10 s or 512 MiB"];
-        self.check("saltern reactor history 'shop/*'", 0, &expected)?;
+        self.check("saltern automation history 'shop/*'", 0, &expected)?;
         self.check("grep bomb ran", 1, &[]).map(drop)
     }
 
@@ -214,27 +220,28 @@ impl ReactorScenario {
         };
 
         let viewer = as_token("viewer", "--role viewer")?;
-        for command in ["reactor history 'shop/*'", "automation show 'shop/*'"] {
+        for command in ["automation history 'shop/*'", "automation show 'shop/*'"] {
             self.check(&format!("{viewer} {command}"), 0, &["only admins can see the reason"])?;
         }
         self.check(&format!("{viewer} event why {event}"), 0, &["opened job"])?;
         for command in [
             "automation export",
             "automation pause other",
-            "reactor try other",
-            "reactor retry other 1.0",
+            "automation try other",
+            "automation retry other 1.0",
         ] {
             self.check(&format!("{viewer} {command}"), 77, &["needs the role admin"])?;
         }
 
         // A tag may name any minion, so a restricted token does not see it in a job's cause.
         let narrow = as_token("narrow", "--role viewer --target minion-2")?;
-        for command in ["reactor list", "reactor history other", "automation show other"] {
+        for command in
+            ["automation list --kind rule", "automation history other", "automation show other"]
+        {
             self.check(&format!("{narrow} {command}"), 77, &["the cluster's automations"])?;
         }
-        for verb in [format!("show {jid}"), "list".to_owned()] {
-            self.run(&format!("{narrow} job {verb} | grep 'after event {event}$'"))?;
-        }
+        self.run(&format!("{narrow} job show {jid} | grep 'after event {event}$'"))?;
+        self.run(&format!(r#"{narrow} job list -o ndjson | grep {jid} | grep -F '"tag":""'"#))?;
         Ok(())
     }
 
@@ -255,7 +262,7 @@ impl ReactorScenario {
         // The page of an event can retry its failed reaction.
         self.push_reaction(REACTION)?;
         self.send("shop/absent/web")?;
-        self.shell.retry("saltern reactor history 'shop/*' | grep shop/absent/web")?;
+        self.shell.retry("saltern automation history 'shop/*' | grep shop/absent/web")?;
         self.push_reaction(&REACTION.replace("{{ tag.split('/')[1] }}", "minion-1"))?;
         browser.open(&format!("{}/ui/events/{}", self.address(), self.newest_event()?))?;
         browser.tab_to("main form button")?;
@@ -285,7 +292,7 @@ impl ReactorScenario {
 
     /// Returns the id of the newest event to which the rule `shop/*` has reacted.
     fn newest_event(&self) -> anyhow::Result<String> {
-        self.run("saltern reactor history 'shop/*' | awk 'NR == 1 { print $1 }'")
+        self.run("saltern automation history 'shop/*' | awk 'NR == 2 { print $1 }'")
     }
 
     fn has_metric(&self, line: &str) -> anyhow::Result<()> {

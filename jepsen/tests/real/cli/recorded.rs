@@ -424,7 +424,7 @@ impl Stage {
                 let is_idle =
                     rules.value.automations.iter().all(|view| view.status.lag_events == 0);
                 ensure!(is_idle && jobs.value.jobs.is_empty(), "still busy: {rules:?} {jobs:?}");
-                ensure!(rules.revision == jobs.revision, "the cluster is still changing");
+                ensure!(rules.log_index == jobs.log_index, "the cluster is still changing");
                 Ok(())
             })
             .await?;

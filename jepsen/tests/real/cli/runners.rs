@@ -174,7 +174,7 @@ fn a_pillar_file_is_written_as_a_revision(shell: &Shell) -> anyhow::Result<()> {
 fn a_generated_key_is_accepted_and_its_private_half_is_not_stored(
     shell: &Shell,
 ) -> anyhow::Result<()> {
-    shell.run("saltern gateway init")?;
+    shell.run("saltern cluster gateway init")?;
     let generate = "salt-run key.gen_accept new";
     let first = run_json(shell, generate)?;
     ensure!(first["priv"].as_str().is_some_and(|pem| pem.contains("PRIVATE KEY")), "{first}");
@@ -405,7 +405,7 @@ saltern files push --reactor reactor && saltern automation push rules.yaml --yes
         .until_ok(async || server.requests_to("/report").pop().context("no request"))
         .await?;
     ensure!(request.ends_with("\r\n\r\nminion-1"), "{request}");
-    shell.retry("saltern reactor history report -o json | grep 'does more than read'").map(drop)
+    shell.retry("saltern automation history report -o json | grep 'does more than read'").map(drop)
 }
 
 fn keys_need_their_own_permission(shell: &Shell) -> anyhow::Result<()> {

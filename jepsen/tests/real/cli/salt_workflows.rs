@@ -362,9 +362,9 @@ async fn commands_explain_why_a_listed_minion_was_left_out() -> anyhow::Result<(
              grep -o '[0-9]\\{20\\}')",
             0,
         ),
-        ("saltern mine get -L $L test.ping", 3),
+        ("saltern minion mine -L $L test.ping", 3),
         ("salt-run mine.get $L test.ping tgt_type=list", 3),
-        ("saltern minion move --to master-1 ${L//,/ }", 3),
+        ("saltern minion move --to master-1 -L $L", 3),
         ("salt -L minion-2,web-9 test.ping", 2),
     ] {
         shell.check_output(&format!("L=minion-1,minion-2,web-9; {line}"), code, &reasons)?;

@@ -63,7 +63,7 @@ async fn stalled_work_and_loops_are_reported_with_their_cause() -> anyhow::Resul
     scenario.push_everything()?;
 
     // The loop needs a minute to be reported, so it runs during the other steps.
-    scenario.retry("echo x >> watched; saltern reactor history echo | grep opened")?;
+    scenario.retry("echo x >> watched; saltern automation history echo | grep opened")?;
     scenario.a_dead_host_stalls_a_schedule_until_it_is_given_up()?;
     scenario.a_returner_without_its_database_is_reported_once()?;
     scenario.only_the_rule_that_causes_its_events_is_a_loop()
@@ -86,12 +86,12 @@ impl Scenario {
     fn a_dead_host_stalls_a_schedule_until_it_is_given_up(&mut self) -> anyhow::Result<()> {
         // While the host is connected, the skipped occurrences are no stall.
         self.retry("test -e turn")?;
-        self.retry("[ $(saltern schedule history rolling | grep -c maxrunning) -ge 4 ]")?;
+        self.retry("[ $(saltern automation history rolling | grep -c maxrunning) -ge 4 ]")?;
         self.status_lacks("schedule is stalled")?;
 
         // The minion with the lowest ordinal has the slot, and either of the two may be that one.
         let jid =
-            self.run("saltern schedule history rolling --limit 999 | grep -oE '[0-9]{20}'")?;
+            self.run("saltern automation history rolling --limit 999 | grep -oE '[0-9]{20}'")?;
         let fleet = &mut self.test_cluster.cluster.fleet;
         for minion in &mut fleet.minions[..2] {
             minion.process.take().context("the minion is running")?.kill();
@@ -102,7 +102,7 @@ impl Scenario {
         let labels = format!("kind=\"schedule\",subject=\"rolling\",waits_for=\"{cause}\"");
         self.run(&format!("{} | grep '{labels}'", self.metrics_command()))?;
         self.status_lacks("batch is stalled")?;
-        self.run("saltern schedule list | grep '^rolling .* stalled '")?;
+        self.run("saltern automation list --kind schedule | grep '^rolling .* stalled '")?;
 
         let dead = self.run(&format!("grep -o 'minion-.' <<< '{line}'"))?;
         self.run("touch go")?;
@@ -137,7 +137,7 @@ impl Scenario {
         let metrics = self.metrics_command();
         self.retry(&format!("{metrics} | grep 'rule_looping{{rule=\"echo\"}} 1'"))?;
         self.retry(&format!("{DOCTOR} | grep 'react to its own effects.* minion-3 '"))?;
-        self.run("saltern reactor history regular | grep opened")?;
+        self.run("saltern automation history regular | grep opened")?;
         self.run(&format!("{metrics} | grep 'rule_looping{{rule=\"regular\"}} 0'"))?;
 
         self.run("saltern automation pause echo")?;

@@ -38,7 +38,7 @@ async fn node_groups_mean_the_same_in_targets_top_files_and_the_mine() -> anyhow
 
         shell.check_output(&format!("salt {member} state.apply"), 0, &["ID: chosen"])?;
         shell.check_output(&format!("salt {other} match.compound N@rest"), 0, &["True"])?;
-        let mine = shell.run("saltern mine get -N some test.ping")?;
+        let mine = shell.run("saltern minion mine -N some test.ping")?;
         ensure!(mine.contains(member) && !mine.contains(other), "{mine}");
     }
 
@@ -111,7 +111,7 @@ async fn salts_options_for_batches_and_documentation_work() -> anyhow::Result<()
     shell.check_output(
         "saltern run '*' test.ping --state-output=terse -o json",
         64,
-        &["options such as --state-output apply only to the nested format"],
+        &["options such as --state-output apply only to the text format"],
     )?;
 
     Ok(())

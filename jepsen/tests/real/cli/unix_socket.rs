@@ -17,7 +17,7 @@ async fn a_token_limits_root_on_the_socket_however_it_is_given() -> anyhow::Resu
 
     // Without a token, the user of the socket is an admin.
     shell.check_output("saltern token whoami", 0, &["admin"])?;
-    shell.run("saltern audit | grep -A1 time: | grep 'T..:..:.*Z'")?;
+    shell.run("saltern audit | grep -E '^[0-9]+ +[0-9-]+T..:..:..Z '")?;
     shell.check_output("saltern --token-file $LAB/token token whoami", 0, &["eve", "viewer"])?;
 
     // With the viewer token in either variable, reading works and everything else exits with 77
@@ -28,7 +28,7 @@ async fn a_token_limits_root_on_the_socket_however_it_is_given() -> anyhow::Resu
         shell.check_output(&format!("{export_token}; salt-key -L"), 0, &["minion-1"])?;
         for line in [
             "saltern run '*' test.ping",
-            "saltern snapshot save $LAB/archive",
+            "saltern backup save $LAB/archive",
             "salt '*' test.ping",
             "salt-key -y -d minion-1",
             "salt-cp '*' $LAB/token $LAB/copy",

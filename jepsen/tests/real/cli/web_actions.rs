@@ -1,5 +1,5 @@
 //! Tests the actions of the web UI in a real browser: plans, rollouts, checks for drift, jobs,
-//! saved commands, tokens and machines. Each step checks its effect on the hosts or through the
+//! saved jobs, tokens and machines. Each step checks its effect on the hosts or through the
 //! command line.
 //!
 //! With `SALTERN_SCREENSHOTS=DIR`, the test saves its pages in both colour schemes, at two widths.
@@ -52,7 +52,7 @@ async fn an_operator_plans_applies_rolls_out_and_runs_from_the_browser() -> anyh
         visit.check_for_drift()?;
         visit.dry_run_with_help()?;
         visit.run_in_batches_and_again()?;
-        visit.save_run_and_delete_a_command()?;
+        visit.save_run_and_delete_a_job()?;
         visit.create_and_revoke_a_token()?;
         visit.read_the_secrets_and_the_audit_log()?;
         visit.create_stop_and_destroy_machines()?;
@@ -88,16 +88,27 @@ impl Visit {
         self.browser.wait_for("Wave 2")?;
         self.check_page("rollout-preview")?;
 
-        self.activate("#do", "Rollout 2")?;
+        self.activate("#do", "Rollout of the highstate to minion-*")?;
         self.browser.wait_for("Approve…")?;
+        self.browser.wait_for("+two")?;
+        self.check_page("rollout")?;
         let mut contents = self.read_files()?;
         contents.sort();
         ensure!(contents == ["one", "two"], "{contents:?}");
 
         self.activate("#approve", "Approve this rollout?")?;
-        self.activate("#do", "Rollout 2")?;
+        self.activate("#do", "Rollout of the highstate to minion-*")?;
         self.browser.wait_for("succeeded")?;
-        self.check_files(["two", "two"])
+        self.check_files(["two", "two"])?;
+
+        // The list of jobs has one row for the rollout, and its jobs are beneath that row.
+        self.open("/ui/jobs")?;
+        let rows = "document.querySelectorAll('#jobs th a[href^=\"/ui/rollouts/\"]').length";
+        let beneath = "document.querySelectorAll('#jobs .beneath li').length";
+        self.browser.wait("one row for the rollout", &format!("{rows} === 1 && {beneath} >= 2"))?;
+        let text = self.browser.evaluate("document.body.textContent")?;
+        ensure!(!text.to_string().contains("__healthy_for__"), "{text}");
+        self.check_page("jobs")
     }
 
     /// Uses the documented example of the `program` driver, which keeps a file for each instance.
@@ -152,7 +163,7 @@ impl Visit {
     /// Starts an operation with the button `selector`, waits for its success, and opens the list of
     /// machines.
     fn finish_operation(&mut self, selector: &str) -> anyhow::Result<()> {
-        self.activate(selector, "Operation 2")?;
+        self.activate(selector, "Machines: ")?;
         self.browser.wait_for("succeeded")?;
         self.check_page("machines-operation")?;
         self.open("/ui/machines")
@@ -163,7 +174,7 @@ impl Visit {
         self.open("/ui/drift")?;
         ensure!(!self.browser.text()?.contains("by-hand"), "the drift is known before the check");
 
-        self.activate("#check", "Job 2")?;
+        self.activate("#check", "Plan of the highstate on *")?;
         self.browser.wait_for("2 of 2")?;
 
         self.open("/ui/drift")?;
@@ -206,18 +217,18 @@ impl Visit {
     }
 
     /// Saves the job that the browser shows, and runs it from the command line and the browser.
-    fn save_run_and_delete_a_command(&mut self) -> anyhow::Result<()> {
+    fn save_run_and_delete_a_job(&mut self) -> anyhow::Result<()> {
         self.browser.wait_for("Run again…")?;
         self.activate("#again", "Run this job?")?;
         self.browser.tab_to("#save-as")?;
         self.browser.press("Enter")?;
         self.fill("#name", "count/runs")?;
         self.browser.press("Enter")?;
-        self.browser.wait_for("1 saved command")?;
-        self.check_page("saved-commands")?;
+        self.browser.wait_for("1 saved job")?;
+        self.check_page("saved-jobs")?;
 
-        self.shell.check_output("saltern command list", 0, &["count/runs", "1 at a time"])?;
-        self.shell.run("saltern command run count/runs")?;
+        self.shell.check_output("saltern job saved list", 0, &["count/runs", "1 at a time"])?;
+        self.shell.run("saltern job saved run count/runs")?;
         self.check_runs(6)?;
 
         self.activate("main a[href^='/ui/run?saved=']", "Run this job?")?;
@@ -225,12 +236,13 @@ impl Visit {
         self.check_runs(8)?;
 
         self.open("/ui/run")?;
-        self.activate("main a[href$='/delete']", "Delete this saved command?")?;
+        self.activate("main a[href$='/delete']", "Delete this saved job?")?;
         self.activate("#do", "Run")?;
         self.browser.wait_for("There are none.")?;
 
         let expected = "does not exist, or has a target that you may not read";
-        self.shell.run(&format!("(! saltern command run count/runs) 2>&1 | grep '{expected}'"))?;
+        self.shell
+            .run(&format!("(! saltern job saved run count/runs) 2>&1 | grep '{expected}'"))?;
         Ok(())
     }
 
@@ -248,10 +260,10 @@ impl Visit {
         let whoami = format!("{saltern} token whoami");
         self.shell.check_output(&whoami, 0, &["support", "viewer", "minion-1"])?;
 
-        // A limited token sees only the saved commands for its own minions.
-        self.shell.run("saltern command save own minion-1 test.ping")?;
-        self.shell.run("saltern command save foreign minion-2 test.ping")?;
-        let listed = self.shell.check_output(&format!("{saltern} command list"), 0, &["own"])?;
+        // A limited token sees only the saved jobs for its own minions.
+        self.shell.run("saltern job saved create own minion-1 test.ping")?;
+        self.shell.run("saltern job saved create foreign minion-2 test.ping")?;
+        let listed = self.shell.check_output(&format!("{saltern} job saved list"), 0, &["own"])?;
         ensure!(!listed.contains("foreign"), "{listed}");
 
         self.open("/ui/tokens")?;
@@ -269,7 +281,7 @@ impl Visit {
         self.check_page("secrets")?;
 
         self.open("/ui/audit")?;
-        self.browser.wait_for("command.delete")?;
+        self.browser.wait_for("saved_job.delete")?;
         self.check_page("audit")?;
         self.fill("#action", "token.*")?;
         self.browser.press("Enter")?;
@@ -278,7 +290,7 @@ impl Visit {
         self.browser.wait("the filtered log", is_filtered)?;
 
         let text = self.browser.text()?;
-        ensure!(text.contains("token.revoke") && !text.contains("command.delete"), "{text}");
+        ensure!(text.contains("token.revoke") && !text.contains("saved_job.delete"), "{text}");
         Ok(())
     }
 
@@ -305,7 +317,9 @@ impl Visit {
 
     /// Confirms the job on the current page, and waits until both minions have returned.
     fn start_job(&mut self) -> anyhow::Result<()> {
-        self.activate("#do", "Job 2")?;
+        self.browser.tab_to("#do")?;
+        self.browser.press("Enter")?;
+        self.browser.wait("the page of the job", "location.pathname.startsWith('/ui/jobs/2')")?;
         self.browser.wait_for("2 of 2")
     }
 
@@ -344,7 +358,6 @@ impl Visit {
     }
 
     /// Presses the link or button `selector`, and waits for a page whose title begins with `title`.
-    /// The title of a job or a rollout continues with its id, and so with the year.
     fn activate(&mut self, selector: &str, title: &str) -> anyhow::Result<()> {
         self.browser.tab_to(selector)?;
         self.browser.press("Enter")?;

@@ -41,6 +41,8 @@ const PAGES: &[&str] = &[
     "/ui/returners",
     "/ui/windows",
     "/ui/peers",
+    "/ui/masters",
+    "/ui/settings",
     "/ui/drills",
 ];
 
@@ -126,7 +128,8 @@ impl WebUiVisit {
         browser.press("Enter")?;
         browser.wait(
             "the job's page",
-            "document.title.startsWith('Job ') && document.readyState === 'complete'",
+            "document.title.startsWith('cmd.run sleep 3; echo done-by-hand on *') && \
+             document.readyState === 'complete'",
         )?;
         browser.wait_for("0 of 4")
     }
@@ -156,8 +159,10 @@ impl WebUiVisit {
     }
 
     /// Pushes files and checks that the files page shows the new revision without a reload. Also
-    /// checks that the revision's page reports the killed master `dead_master` as not responding.
+    /// checks that the environment's page reports the killed master `dead_master` as not
+    /// responding, and that the revision's page has its diff and its files.
     fn watch_a_push(&mut self, dead_master: &str) -> anyhow::Result<()> {
+        crate::files::revisions::steps::push(&self.test_cluster, self.ui_master, "at first")?;
         self.open("/ui/files")?;
         self.browser.wait_for("This page updates automatically.")?;
         let revision = crate::files::revisions::steps::push(
@@ -169,7 +174,18 @@ impl WebUiVisit {
         self.browser.tab_to("main a[href^='/ui/files?']")?;
         self.browser.press("Enter")?;
         self.browser.wait_for("Revisions that jobs can use")?;
-        self.browser.wait_for(&format!("{dead_master} is unreachable"))
+        self.browser.wait_for(&format!("{dead_master} is unreachable"))?;
+
+        for (link, expected) in [
+            ("main th a[href^='/ui/files/revision']", "+for the page"),
+            (".tabs a[href$='view=files']", "Files by path"),
+            (".tabs a[href$='view=minions']", "4 minions without it"),
+        ] {
+            self.browser.tab_to(link)?;
+            self.browser.press("Enter")?;
+            self.browser.wait_for(expected)?;
+        }
+        Ok(())
     }
 
     /// Opens every page of the web UI and checks that it fits the width of a phone screen. With
@@ -187,6 +203,9 @@ impl WebUiVisit {
         pages.push("/ui/minions/minion-1".into());
         pages.push(format!("/ui/drills/{}", self.report.name));
         pages.push("/ui/files?environment=base".into());
+        for view in ["changes", "files", "minions"] {
+            pages.push(format!("/ui/files/revision?view={view}"));
+        }
         pages.push("/ui/mine?function=network.ip_addrs".into());
         pages.push("/ui/run?target=minion-*&function=cmd.run&arguments=uptime".into());
 
@@ -269,9 +288,9 @@ async fn the_web_ui_works_by_keyboard_and_survives_the_death_of_the_leader() -> 
         visit.browser.wait_for("minion-4")?;
         visit.accept("minion-4")?;
 
-        // The list of hosts updates by itself when the accepted minion connects.
+        // The list of minions updates by itself when the accepted minion connects.
         visit.open("/ui/minions?presence=connected")?;
-        visit.browser.wait_for("1 to 4 of 4 hosts")?;
+        visit.browser.wait_for("1 to 4 of 4 minions")?;
         visit.start_job()?;
         visit.test_cluster.kill_master(leader)?;
 
@@ -279,7 +298,9 @@ async fn the_web_ui_works_by_keyboard_and_survives_the_death_of_the_leader() -> 
         visit.browser.wait_for("4 of 4")?;
         visit.browser.wait_for("The job is done.")?;
         let text = visit.browser.text()?;
-        ensure!(text.matches("done-by-hand").count() >= 4, "{text}");
+
+        // The text is in the title, in the call, and in each of the four returns.
+        ensure!(text.matches("done-by-hand").count() >= 6, "{text}");
 
         visit.require_no_complaints()?;
 
@@ -288,6 +309,9 @@ async fn the_web_ui_works_by_keyboard_and_survives_the_death_of_the_leader() -> 
         let name = visit.test_cluster.cluster.fleet.masters[leader].name.clone();
         visit.browser.wait_for(&format!("Master {name} is unreachable."))?;
         visit.browser.wait_for("writes stop if one more voting master fails.")?;
+        visit.browser.tab_to(&format!(".troubles a[href='/ui/masters#master-{name}']"))?;
+        visit.browser.press("Enter")?;
+        visit.browser.wait_for("Masters by region")?;
         visit.read_the_report()?;
         visit.watch_a_push(&name)?;
         visit.open("/ui/jobs")?;

@@ -1,5 +1,6 @@
-//! Tests the pages about hosts in a real browser. Using only the keyboard, an operator finds the
-//! host whose state run has failed, reads why, makes a plan and applies it.
+//! Tests the pages about minions in a real browser. Using only the keyboard, an operator finds the
+//! minion whose state run has failed, reads why, makes a plan and applies it. The operator also
+//! zooms into a graph, sorts the list, and freezes a selection.
 //!
 //! With `SALTERN_SCREENSHOTS=DIR`, the test saves a screenshot of each step in both colour schemes
 //! and at two widths.
@@ -10,6 +11,7 @@ use saltern_api_types::KeyView;
 use saltern_api_types::endpoints::ListKeys;
 use saltern_jepsen::real::browser::Browser;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions};
+use serde_json::json;
 use std::path::PathBuf;
 
 /// The number of minions. The state run fails on the second one, and the third one drifts.
@@ -65,10 +67,13 @@ async fn an_operator_finds_the_failed_host_reads_why_plans_and_applies() -> anyh
         visit.sign_in()?;
         visit.find_the_failed_host()?;
         visit.point_at_a_graph()?;
+        visit.zoom_into_a_graph()?;
         visit.read_why()?;
         visit.plan_and_apply()?;
         visit.look_at_the_host()?;
         visit.filter_and_export()?;
+        visit.sort_select_and_freeze()?;
+        visit.open_the_list_on_a_phone()?;
 
         let complaints = visit.browser.take_page_errors();
         ensure!(complaints.is_empty(), "the browser complains:\n{}", complaints.join("\n"));
@@ -112,7 +117,7 @@ impl Visit {
             "mkdir minion-{1,3,4}/shop",
             "! saltern run '*' state.apply -t 120",
             "echo edited > minion-3/motd",
-            "! saltern drift minion-3 -t 120",
+            "! saltern plan --drift minion-3 -t 120",
         ] {
             self.shell.run(&format!("cd $LAB && {command}"))?;
         }
@@ -137,8 +142,8 @@ impl Visit {
         ensure!(!text.contains("No problems found"), "{text}");
         self.check_layout("home")?;
 
-        self.follow(".tiles a[href$='condition=failed']", "Hosts")?;
-        self.browser.wait_for("1 to 1 of 1 host")?;
+        self.follow(".tiles a[href$='condition=failed']", "Minions")?;
+        self.browser.wait_for("1 to 1 of 1 minion")?;
         self.follow("main th a[href='/ui/minions/minion-2']", "minion-2")?;
         self.browser.wait_for("1 of 2 states failed")?;
         self.browser.wait("a graph", "!!document.querySelector('[data-graph=cpu] .plot')")?;
@@ -166,6 +171,38 @@ impl Visit {
         self.browser.wait("the newest values", &format!("{readout} === ''"))
     }
 
+    /// Drags over the right half of the graph of memory, zooms out, and returns to the present.
+    fn zoom_into_a_graph(&mut self) -> anyhow::Result<()> {
+        let plot = self.browser.evaluate(
+            "(() => {
+                const plot = document.querySelector('[data-graph=memory] .plot');
+                plot.scrollIntoView({block: 'center'});
+                const box = plot.getBoundingClientRect();
+                const y = box.top + box.height / 2;
+                return {middle: box.left + box.width / 2, right: box.right - 2, y};
+            })()",
+        )?;
+        for (kind, x) in
+            [("mousePressed", "middle"), ("mouseMoved", "right"), ("mouseReleased", "right")]
+        {
+            let event = json!({
+                "type": kind, "x": plot[x], "y": plot["y"], "button": "left", "clickCount": 1,
+            });
+            self.browser.call("Input.dispatchMouseEvent", event)?;
+        }
+
+        self.browser.wait_for("Zoom out")?;
+        let zoomed = self.browser.evaluate("location.search")?;
+        ensure!(zoomed.to_string().contains("from=") && zoomed.to_string().contains("until="));
+        self.check_layout("zoomed")?;
+
+        self.follow("#zoom-out", "minion-2")?;
+        ensure!(self.browser.evaluate("location.search")? != zoomed, "the period is the same");
+        self.follow("#zoom-reset", "minion-2")?;
+        ensure!(self.browser.evaluate("location.search")? == "", "the period is still fixed");
+        Ok(())
+    }
+
     /// Opens the results of the failed run, which name the state and the cause.
     fn read_why(&mut self) -> anyhow::Result<()> {
         self.follow(".troubles a[href$='/states']", "minion-2")?;
@@ -184,14 +221,14 @@ impl Visit {
         self.shell.run("mkdir $LAB/minion-2/shop")?;
 
         self.follow("main a[href^='/ui/plan']", "Plan")?;
-        self.follow("#do", "Job ")?;
+        self.follow("#do", "Plan of the highstate on minion-2")?;
         self.browser.wait("the finished plan", "!!document.querySelector('#apply')")?;
         self.browser.wait_for("/shop/shop.conf")?;
         self.check_layout("plan")?;
         self.shell.run("test ! -e $LAB/minion-2/shop/shop.conf")?;
 
         self.follow("#apply", "Apply this plan?")?;
-        self.follow("#do", "Job ")?;
+        self.follow("#do", "Apply the highstate on ")?;
         self.shell.retry("grep 'workers = 4' $LAB/minion-2/shop/shop.conf")?;
 
         self.open("/ui/")?;
@@ -202,7 +239,7 @@ impl Visit {
     /// Opens the other pages of the host, and checks that no page shows the secret.
     fn look_at_the_host(&mut self) -> anyhow::Result<()> {
         self.shell.run("saltern run minion-2 grains.setval rack r12 -t 120")?;
-        self.shell.run("saltern beacon list minion-2")?;
+        self.shell.run("saltern automation list --kind beacon minion-2")?;
 
         for (page, expected) in [
             ("jobs", "state.apply_plan"),
@@ -223,13 +260,13 @@ impl Visit {
     /// Filters the list by a grain, exports it, and opens the graphs of all hosts.
     fn filter_and_export(&mut self) -> anyhow::Result<()> {
         self.open("/ui/minions")?;
-        self.browser.wait_for("1 to 4 of 4 hosts")?;
+        self.browser.wait_for("1 to 4 of 4 minions")?;
         self.check_layout("hosts")?;
 
         self.browser.tab_to("#target")?;
         self.browser.type_in("G@rack:r12")?;
         self.browser.press("Enter")?;
-        self.browser.wait_for("1 to 1 of 1 host")?;
+        self.browser.wait_for("1 to 1 of 1 minion")?;
 
         // Request what the export form would, because a download is not a page.
         let csv = self.browser.evaluate(
@@ -254,6 +291,49 @@ impl Visit {
         self.open("/ui/statistics")?;
         self.browser.wait_for("Average and maximum of")?;
         self.check_layout("statistics")
+    }
+
+    /// Reverses the list, selects all minions but one, and freezes them.
+    fn sort_select_and_freeze(&mut self) -> anyhow::Result<()> {
+        self.open("/ui/minions")?;
+        self.follow("th[aria-sort=ascending] a", "Minions")?;
+        let first = self.browser.evaluate("document.querySelector('tbody th').innerText")?;
+        ensure!(first == "minion-4", "{first}");
+
+        for checkbox in ["#whole-page", "#select-minion-3"] {
+            self.browser.tab_to(checkbox)?;
+            self.browser.press(" ")?;
+        }
+        self.browser.wait_for("3 selected")?;
+        self.check_layout("selection")?;
+
+        self.follow("button[value=freeze]", "Freezes")?;
+        self.browser.tab_to("#reason")?;
+        self.browser.type_in("selected")?;
+        self.browser.press("Enter")?;
+        self.browser.wait_for("1 freeze")?;
+
+        let frozen =
+            self.browser.evaluate("document.querySelector('#freezes tbody th').innerText")?;
+        ensure!(frozen == "minion-1 minion-2 minion-4", "{frozen}");
+        Ok(())
+    }
+
+    /// Checks that the list begins in the upper half of a phone's screen, and that the navigation
+    /// and the filters can be unfolded.
+    fn open_the_list_on_a_phone(&mut self) -> anyhow::Result<()> {
+        self.browser.emulate_screen(/* is_dark */ false, 390)?;
+        self.open("/ui/minions")?;
+        let top = "document.querySelector('tbody').getBoundingClientRect().top";
+        self.browser.wait("the list in the upper half", &format!("{top} < 400"))?;
+
+        for (controlled, control) in [("sections", "a[href='/ui/masters']"), ("filters", "#target")]
+        {
+            self.browser.tab_to(&format!("summary[aria-controls={controlled}]"))?;
+            self.browser.press("Enter")?;
+            self.browser.tab_to(control)?;
+        }
+        Ok(())
     }
 
     fn open(&mut self, path: &str) -> anyhow::Result<()> {

@@ -32,11 +32,11 @@ async fn expect_abort(test_cluster: &mut RealCluster, master: usize) -> anyhow::
 /// Stops the masters, and checks that their tables have the same hash once they have applied the
 /// same entries.
 async fn check_replicas_are_equal(test_cluster: &mut RealCluster) -> anyhow::Result<()> {
-    let newest = test_cluster.cluster.client(0).send(ListSettings.undecoded()).await?.revision;
+    let newest = test_cluster.cluster.client(0).send(ListSettings.undecoded()).await?.log_index;
     for master in 0..3 {
         let has_caught_up = async || {
             let mut client = test_cluster.cluster.client(master);
-            let revision = client.send(ListSettings.undecoded()).await?.revision;
+            let revision = client.send(ListSettings.undecoded()).await?.log_index;
             ensure!(revision >= newest, "master {master} has only applied entry {revision}");
             Ok(())
         };
@@ -202,7 +202,7 @@ async fn a_row_that_does_not_decode_is_named_and_stops_no_master() -> anyhow::Re
 
     shell.retry(&format!("salt {healthy} test.ping"))?;
     shell.check_output("saltern doctor --no-local", 1, &[&row, "runbook/bad-record.md"])?;
-    shell.retry("saltern snapshot save $LAB/backup")?;
+    shell.retry("saltern backup save $LAB/backup")?;
 
     shell.check_output(&format!("! saltern cluster discard-row keys/{healthy} --yes"), 0, &[])?;
     shell.run(&format!("saltern cluster discard-row {row} --yes"))?;

@@ -41,7 +41,7 @@ async fn a_year_ahead_on_one_of_three_masters_changes_nothing() -> anyhow::Resul
         lab.restart(&[first_clock, NO_SKEW, NO_SKEW]).await?;
         lab.check_intact().await?;
     }
-    lab.shell.run("lacks clock.compare saltern audit -o json").map(drop)
+    lab.shell.run("lacks clock.compare saltern audit -o json --limit 100").map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -78,12 +78,12 @@ async fn a_cluster_that_was_off_for_a_month_works_before_and_after_the_confirmat
 
     let confirmed = lab.shell.run("saltern cluster confirm-clock --yes -o json")?;
     let schemas = tempfile::tempdir()?;
-    lab.shell.run(&format!("saltern schemas {}", schemas.path().display()))?;
+    lab.shell.run(&format!("saltern generate schemas {}", schemas.path().display()))?;
     schema::validate(&schemas.path().join("cluster-confirm-clock.json"), &[confirmed.parse()?])?;
 
     // Only what is older than the downtime has expired.
     lab.wait_for_jump(false).await?;
-    lab.shell.retry("lacks incident saltern freezes")?;
+    lab.shell.retry("saltern status '*' | grep 'Nothing is frozen'")?;
     lab.shell.retry(&format!("! saltern job show {}", lab.old_job))?;
     lab.shell.run(r"lacks '\<old\>' saltern token list")?;
     lab.shell.run("SALTERN_TOKEN=$(cat $LAB/young) saltern key list")?;
@@ -106,7 +106,7 @@ async fn minions_run_jobs_after_a_restore_has_undone_a_confirmed_jump() -> anyho
     lab.wait_for_jump(true).await?;
     lab.shell.run("saltern cluster confirm-clock --yes")?;
     lab.check_minion_runs_jobs()?;
-    lab.shell.run("saltern deploy minion-1 app -t 120")?;
+    lab.shell.run("saltern apply minion-1 app --queue 90d --yes -t 120")?;
 
     // The backup has no run of the minion's own schedule.
     let add_own = "saltern run minion-1 -t 120 schedule.add";
@@ -131,7 +131,7 @@ async fn minions_run_jobs_after_a_restore_has_undone_a_confirmed_jump() -> anyho
     lab.shell.run("saltern automation push $LAB/enforce.yaml --yes")?;
     lab.shell.retry(&format!("grep -x {} $LAB/app", lab.version))?;
     lab.shell.run("saltern automation pause enforce")?;
-    lab.shell.retry("saltern deploy minion-1 app -t 120")?;
+    lab.shell.retry("saltern apply minion-1 app --queue 90d --yes -t 120")?;
     lab.check_minion_runs_jobs()?;
 
     // The minion's own schedules get jobs again, and their state runs take effect.
@@ -282,7 +282,7 @@ impl ClockLab {
     fn check_history(&self) -> anyhow::Result<()> {
         self.shell.run(&format!("saltern job show {} | grep 'from before'", self.old_job))?;
         self.shell.retry("SALTERN_TOKEN=$(cat $LAB/old) saltern key list")?;
-        self.shell.run("saltern freezes | grep incident")?;
+        self.shell.run("saltern status | grep incident")?;
         self.shell.run("saltern audit --action minion.freeze -o json | grep incident").map(drop)
     }
 

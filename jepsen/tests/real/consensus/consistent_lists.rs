@@ -25,7 +25,7 @@ async fn a_list_holds_every_job_up_to_its_revision_while_jobs_are_submitted() ->
         let mut acknowledged = Vec::new();
         for _ in 0..JOBS {
             let response = writer.send(SubmitJob.body(&jobs::for_all("test.ping", &[]))).await?;
-            acknowledged.push((response.revision.0, response.value.jid));
+            acknowledged.push((response.log_index.0, response.value.jid));
         }
         anyhow::Ok(acknowledged)
     });
@@ -36,7 +36,7 @@ async fn a_list_holds_every_job_up_to_its_revision_while_jobs_are_submitted() ->
         let query = JobListQuery { limit: Some(JOBS), ..JobListQuery::default() };
         let list = reader.send(ListJobs.query(&query)).await?;
         lists.push((
-            list.revision.0,
+            list.log_index.0,
             list.value.jobs.iter().map(|job| job.jid).collect::<BTreeSet<_>>(),
         ));
     }

@@ -20,7 +20,7 @@ const LOCAL_ROUTES: [&str; 10] = [
     "POST /v1/moves",
     "POST /v1/drill",
     "POST /v1/drills/{name}",
-    "POST /v1/reactor/try",
+    "POST /v1/automation-trials",
     "POST /v1/login/device",
     "POST /v1/runners",
     "POST /git/update",
@@ -181,7 +181,7 @@ async fn a_retried_deletion_gets_its_first_answer_at_any_master() -> anyhow::Res
     assert_eq!(answer(1, "e", "POST /v1/freezes", &freeze)?, frozen);
     shell.run("saltern freeze minion-1 --reason again")?;
     assert_eq!(answer(2, "1", "POST /v1/freezes/lift", &lift)?, lifted);
-    shell.run("saltern freezes --consistent | grep again")?;
+    shell.run("saltern status --consistent | grep again")?;
 
     // A freeze is not reported as refused because its minion has been deleted since.
     shell.run("saltern key delete minion-1 --yes")?;
@@ -190,8 +190,11 @@ async fn a_retried_deletion_gets_its_first_answer_at_any_master() -> anyhow::Res
     // Deletions that found nothing spare what is created later. A new request still finds it.
     let key = EnrolmentSecret::from_random([7; 32]).public_key();
     let of_enrolment = format!("DELETE /v1/enrolments/{}", secret_id_of(&key));
-    let early =
-        [("2", "DELETE /v1/webhooks/ci"), ("3", "DELETE /v1/commands/ping"), ("4", &*of_enrolment)];
+    let early = [
+        ("2", "DELETE /v1/webhooks/ci"),
+        ("3", "DELETE /v1/saved-jobs/ping"),
+        ("4", &*of_enrolment),
+    ];
     let delete_early = |master| {
         for (id, route) in early {
             let response = write(&test_cluster, master, id, route, &json!(null))?;
@@ -201,8 +204,9 @@ async fn a_retried_deletion_gets_its_first_answer_at_any_master() -> anyhow::Res
     };
     delete_early(0)?;
     shell.run(
-        "echo the-secret-of-a-webhook | saltern webhook create ci --kind bearer --secret-stdin \
-         && saltern command save ping '*' test.ping",
+        "echo the-secret-of-a-webhook \
+         | saltern event webhook create ci --kind bearer --secret-stdin \
+         && saltern job saved create ping '*' test.ping",
     )?;
     answer(0, "5", "POST /v1/enrolments", &json!({"keys": [key], "minions": "web-*"}))?;
     (0..3).try_for_each(delete_early)?;
@@ -273,7 +277,7 @@ async fn a_retry_reports_the_changes_of_its_first_attempt() -> anyhow::Result<()
     assert_eq!(answer_all()?, first);
 
     // The answers also survive later changes, and the retries undo none of them.
-    shell.run("saltern key delete web --yes && saltern gateway init --replace --yes")?;
+    shell.run("saltern key delete web --yes && saltern cluster gateway init --replace --yes")?;
     assert_eq!(answer_all()?, first);
     assert_eq!(request(&test_cluster, 0, "GET /v1/keys", &[], "")?.json()["value"], json!([]));
     Ok(())

@@ -409,7 +409,7 @@ async fn without_a_majority_consistent_reads_fail_and_other_reads_report_their_a
         run_json(&["--consistent", "--as-of", "-o", "json", "cluster", "status"], &test_cluster)?;
     assert!(fresh["stale_ms"].is_null() && fresh["value"]["quorum"] == true, "{fresh}");
     assert!(
-        fresh["as_of"].is_u64() && fresh["revision"].as_u64().is_some_and(|revision| revision > 0),
+        fresh["as_of"].is_u64() && fresh["log_index"].as_u64().is_some_and(|index| index > 0),
         "{fresh}"
     );
     for command in [&["key", "list"][..], &["job", "list"], &["minion", "list"], &["config", "get"]]

@@ -114,7 +114,7 @@ async fn a_retry_at_another_master_gets_the_same_response_and_a_reused_id_is_rej
             json!({"name": "a", "value": "the first value"}),
             json!({"name": "b", "value": "the first value"}),
         ),
-        same_route("POST /v1/secrets/delete", json!({"name": "a"}), json!({"name": "b"})),
+        ("DELETE /v1/secrets/a".into(), json!({}), "DELETE /v1/secrets/b".into(), json!({})),
         same_route("POST /v1/enrolments", enrolment(1), enrolment(2)),
         same_route(
             "POST /v1/cluster/join-token",

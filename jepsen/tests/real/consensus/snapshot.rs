@@ -127,7 +127,7 @@ async fn an_interrupted_snapshot_transfer_resumes_while_writes_continue() -> any
         .within(TIMEOUT)
         .every(Duration::from_millis(20))
         .try_until(async || {
-            Ok(read_metric(&test_cluster, leader, "saltern_snapshot_index")? > applied + 100.0)
+            Ok(read_metric(&test_cluster, leader, "saltern_raft_snapshot_index")? > applied + 100.0)
         })
         .await?;
     let before = test_cluster.cluster.client(leader).send(ShowClusterStatus).await?.value;
@@ -182,8 +182,9 @@ async fn an_interrupted_snapshot_transfer_resumes_while_writes_continue() -> any
         .await?;
 
     // The resumed transfer must reuse at least half of the bytes that had arrived.
-    let reused = read_metric(&test_cluster, follower, "saltern_snapshot_reused_bytes_total")?;
-    let fetched = read_metric(&test_cluster, follower, "saltern_snapshot_received_bytes_total")?;
+    let reused = read_metric(&test_cluster, follower, "saltern_raft_snapshot_reused_bytes_total")?;
+    let fetched =
+        read_metric(&test_cluster, follower, "saltern_raft_snapshot_received_bytes_total")?;
     println!(
         "{partial} bytes had come, {reused} of them did not travel again, {fetched} came then"
     );
@@ -253,7 +254,7 @@ async fn a_few_large_entries_do_not_fill_the_disk_before_a_snapshot_is_due() -> 
         .within(TIMEOUT)
         .every(Duration::from_millis(20))
         .try_until(async || {
-            let index = read_metric(&test_cluster, 0, "saltern_snapshot_index")?;
+            let index = read_metric(&test_cluster, 0, "saltern_raft_snapshot_index")?;
             let log = read_metric(&test_cluster, 0, "saltern_raft_log_bytes")?;
             Ok(index > 0.0 && log < 3.0 * 1024.0 * 1024.0)
         })
@@ -317,7 +318,7 @@ async fn a_master_with_diverged_state_exits_and_can_rejoin() -> anyhow::Result<(
         .within(TIMEOUT)
         .every(Duration::from_millis(20))
         .try_until(async || {
-            Ok(read_metric(&test_cluster, victim, "saltern_snapshot_index")? > before)
+            Ok(read_metric(&test_cluster, victim, "saltern_raft_snapshot_index")? > before)
         })
         .await?;
 

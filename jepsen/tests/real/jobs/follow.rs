@@ -92,7 +92,7 @@ fn printed_lines(shown: &str) -> Vec<&str> {
 
 async fn log_index(lab: &PillarLab, master: usize) -> Result<u64> {
     let mut client = lab.test_cluster.cluster.client(master);
-    Ok(client.send(ListMinions).await?.revision.0)
+    Ok(client.send(ListMinions).await?.log_index.0)
 }
 
 /// Gives minion-1 the secret `Walrus3Nickel8Garnet`, which it masks from then on.
@@ -180,7 +180,8 @@ async fn a_killed_command_shows_no_half_of_a_secret(lab: &PillarLab, via: usize)
     let _client = Background::start(lab, "killed", &[via], &arguments)?;
     wait_for_output(lab, "killed", "minion-1 | ready\n").await?;
 
-    let jid = lab.run("saltern job active -o json | grep -o '[0-9]\\{20\\}' | sort | tail -1")?;
+    let jid =
+        lab.run("saltern job list --active -o json | grep -o '[0-9]\\{20\\}' | sort | tail -1")?;
     lab.run(&format!("saltern job kill {jid}"))?;
     let shown = wait_for_output(lab, "killed", "minion-1 ~ 10 bytes of output dropped\n").await?;
     ensure!(!shown.contains("Walrus"), "{shown}");
@@ -284,7 +285,7 @@ async fn a_gigabyte_of_output_takes_bounded_memory() -> Result<()> {
     wait_for_output(&lab, "flood", "minion-1 | first\n").await?;
 
     // The second client writes to a pipe, of which only the first line is read.
-    let jid = lab.run("saltern job active -o json | grep -o '[0-9]\\{20\\}' | head -1")?;
+    let jid = lab.run("saltern job list --active -o json | grep -o '[0-9]\\{20\\}' | head -1")?;
     lab.run("mkfifo $LAB/stuck.out")?;
     let stuck = Background::start(&lab, "stuck", &[via], &format!("job follow {jid}"))?;
     lab.check_output("timeout 60 head -n 1 $LAB/stuck.out", 0, &["minion-1 | first"])?;

@@ -101,7 +101,7 @@ impl Scenario {
         self.run("saltern event send broken")?;
         self.wait_for("grep -x broken ran")?;
         self.wait_for("saltern automation show broken | grep 'last failure'")?;
-        self.wait_for("saltern reactor history broken | grep -A 1 broken.sls | grep failed")?;
+        self.wait_for("saltern automation history broken | grep 'broken.sls.*failed'")?;
         Ok(())
     }
 
@@ -112,7 +112,8 @@ impl Scenario {
 
         self.call("minion-1", "event.send healthy/from-another")?;
         let refusal = "it may only open jobs for the sender, minion-1";
-        self.wait_for(&format!("saltern reactor history 'healthy/*' | grep '{refusal}'")).map(drop)
+        self.wait_for(&format!("saltern automation history 'healthy/*' | grep '{refusal}'"))
+            .map(drop)
     }
 
     fn two_busy_servers_are_not_enough(&self) -> anyhow::Result<()> {

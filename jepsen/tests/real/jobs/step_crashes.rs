@@ -27,7 +27,7 @@ const ORCHESTRATE: &str = "salt-run state.orchestrate four >&2 && cat ran";
 
 /// The commands that roll out the change in two waves, and print what the minions have done.
 const ROLL_OUT: &str = "plan=$(saltern plan '*' change -t 120 2>&1) \
-                        && saltern rollout start \"${plan##* }\" --waves 1,100% --yes >&2 \
+                        && saltern apply \"${plan##* }\" --waves 1,100% --yes >&2 \
                         && sort ran";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

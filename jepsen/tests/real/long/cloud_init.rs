@@ -61,7 +61,7 @@ async fn a_machine_enrols_at_its_first_boot() -> anyhow::Result<()> {
         echo '/configured: {file.managed: [contents: done]}' > $LAB/salt/web.sls
         saltern files push $LAB/salt",
     )?;
-    let token = "saltern enrolment token 'web-*' --cloud-init --grain role=web --highstate";
+    let token = "saltern key enrolment token 'web-*' --cloud-init --grain role=web --highstate";
     shell.run(&format!("{token} > $LAB/seed/user-data"))?;
     let machine = start_machine(&cluster.dir.path().join("seed")).await?;
 

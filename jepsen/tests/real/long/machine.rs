@@ -113,7 +113,7 @@ async fn systemd_notices_no_upgrade_and_a_reboot_runs_the_right_program() -> any
     shell.run(&upgrade(&hanging, "--connect-timeout 10m --async"))?;
     Wait::here().until_ok(async || machine.run("test -e /srv/trial").await).await?;
     machine.reboot().await?;
-    shell.retry("salt web-1 test.ping && lacks agent.upgrade saltern job active")?;
+    shell.retry("salt web-1 test.ping && lacks agent.upgrade saltern job list --active")?;
     assert_eq!(machine.run(SERVICE_PROGRAM).await?, "/opt/saltern-minion");
     let service = machine.run(SERVICE_STATE).await?;
 

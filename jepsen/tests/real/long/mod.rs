@@ -4,6 +4,7 @@ mod backlog;
 mod cloud_init;
 mod clouds;
 mod commits;
+mod fleet_output;
 mod formats;
 mod install;
 mod lxc;

@@ -372,7 +372,7 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
          read these secrets, so consider changing them with .saltern secret set.: a, b'",
     )?;
     lab.run(check_secrets_arrive)?;
-    lab.run("saltern snapshot save $LAB/archive")?;
+    lab.run("saltern backup save $LAB/archive")?;
 
     // The secrets survive recovery from a lost quorum.
     let cluster = lab.test_cluster.cluster.client(0).send(ShowClusterStatus).await?.value.cluster;

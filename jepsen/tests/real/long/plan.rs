@@ -92,7 +92,7 @@ async fn a_plan_keeps_its_pillar_and_its_revision() -> anyhow::Result<()> {
     push_21_revisions("base")?;
     expect_output(
         &apply,
-        1,
+        2,
         &["of files/base is too old to be used; run the command or make the plan again"],
     )
     .map(drop)
@@ -144,7 +144,7 @@ async fn an_offline_minion_gets_every_deployment_that_differs_in_arguments() -> 
     // has not returned.
     for user in ["alice", "bob"] {
         shell.check_output(
-            &format!("saltern deploy -t 1 '*' offboard 'pillar={{user: {user}}}'"),
+            &format!("saltern apply -t 1 '*' offboard 'pillar={{user: {user}}}' --queue 1d --yes"),
             3,
             &[],
         )?;

@@ -161,7 +161,7 @@ async fn a_corrupt_only_copy_is_kept_and_a_push_repairs_its_loss() -> anyhow::Re
     wait_for_cli_output(
         &test_cluster,
         0,
-        &format!("snapshot save {}.corrupt", archive.display()),
+        &format!("backup save {}.corrupt", archive.display()),
         "saved without the files",
     )
     .await?;

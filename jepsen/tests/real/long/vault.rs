@@ -314,7 +314,7 @@ fn a_preview_reads_nothing(lab: &PillarLab, server: &Server) -> Result<()> {
     let preview = |tree: &str, reason: &str| {
         let count = "grep -c hosts/minion-1/db audit";
         let before = server.run(count)?;
-        check(lab, &format!("saltern preview ./branch --{tree}-dir . || true"), &[reason])?;
+        check(lab, &format!("saltern plan --branch ./branch --{tree}-dir . || true"), &[reason])?;
         ensure!(server.run(count)? == before, "the preview has read Vault");
         Ok(())
     };
@@ -394,7 +394,7 @@ async fn a_preview_replays_the_external_pillar_from_vault() -> Result<()> {
 
     server.process.kill();
 
-    check(&lab, "saltern preview ./salt || true", &[r#"+word: "(pillar word)""#])
+    check(&lab, "saltern plan --branch ./salt || true", &[r#"+word: "(pillar word)""#])
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -404,7 +404,7 @@ async fn an_imported_configuration_grants_what_the_policies_of_salt_did() -> Res
     let source = "ext_pillar: [vault: 'path=secret/hosts/{minion}/db', \
                   vault: {conf: path=old/blue, nesting_key: team}]\n";
     lab.write("etc/master", &(server.salt_master()? + source))?;
-    lab.run("cd $LAB; saltern import etc --output-dir new")?;
+    lab.run("cd $LAB; saltern migrate import etc --output-dir new")?;
     lab.run("saltern secret set vault-token < $LAB/new/secrets/vault-token")?;
     let vault = lab.run("awk '/^[a-z]/ { keeps = /^vault:/ } keeps' $LAB/new/master.yaml")?;
     configure(&mut lab, 0, &format!("{vault}\n{source}pillar_host_access: true\n")).await?;

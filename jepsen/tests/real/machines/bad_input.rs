@@ -152,7 +152,7 @@ async fn creating_and_destroying_are_separate_permissions_and_are_audited() -> a
     cloud.check("saltern --token-file reader machine list --cached", 0, &["ci-2"])?;
 
     assert_eq!(cloud.instances()?, ["ci-2"]);
-    cloud.run("saltern audit -o ndjson | grep creator | grep machine.apply | grep ci-2")?;
-    cloud.run("saltern audit -o ndjson | grep remover | grep machine.destroy | grep ci-1")?;
+    cloud.run("saltern audit --limit 100 | grep creator | grep machine.apply | grep ci-2")?;
+    cloud.run("saltern audit --limit 100 | grep remover | grep machine.destroy | grep ci-1")?;
     Ok(())
 }

@@ -67,7 +67,7 @@ async fn an_operation_outlives_its_command_until_it_is_cancelled() -> anyhow::Re
 
     cloud.check("$(grep -o 'saltern machine cancel.*' output)", 0, &["Cancelled."])?;
     cloud.check("$(grep -o 'saltern machine follow.*' output)", 1, &["cancelled the operation"])?;
-    cloud.check("saltern machine create web web-1 --no-wait", 0, &["has not enrolled yet"])?;
+    cloud.check("saltern machine create web web-1 --async", 0, &["has not enrolled yet"])?;
     cloud.check(
         "saltern machine create web web-1 --enrol-timeout 1s",
         1,

@@ -39,7 +39,7 @@ async fn orphans_are_named_and_only_prune_removes_them() -> anyhow::Result<()> {
 /// Checks the output of the commands for machines against all of their published schemas.
 fn check_output_schemas(cloud: &Cloud) -> anyhow::Result<()> {
     cloud.write("map", "bare: [extra]")?;
-    cloud.run("saltern schemas schemas")?;
+    cloud.run("saltern generate schemas schemas")?;
     let mut validated = Vec::new();
     for (name, command) in [
         ("machine-apply.json", "apply map --yes -o json"),
@@ -62,7 +62,7 @@ fn check_output_schemas(cloud: &Cloud) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_a_restore_prune_offers_to_adopt_the_newer_machines() -> anyhow::Result<()> {
+async fn after_a_restore_prune_offers_to_record_the_newer_machines() -> anyhow::Result<()> {
     let mut cloud = Cloud::start(1).await?;
     let archive = cloud.path("backup.archive");
     cloud.run("saltern machine create bare old --island test")?;
@@ -78,12 +78,12 @@ async fn after_a_restore_prune_offers_to_adopt_the_newer_machines() -> anyhow::R
     test_cluster.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
     test_cluster.cluster.wait_for_connected(0, 1).await?;
 
-    cloud.check(&answering("y", "saltern machine prune a"), 0, &["1 adopted"])?;
-    cloud.check(&answering("n y", "saltern machine prune b"), 0, &["be adopted", "1 pruned"])?;
-    cloud.check("saltern machine adopt --all", 0, &["1 adopted"])?;
+    cloud.check(&answering("y", "saltern machine prune a"), 0, &["1 recorded"])?;
+    cloud.check(&answering("n y", "saltern machine prune b"), 0, &["be recorded", "1 pruned"])?;
+    cloud.check("saltern machine record --all", 0, &["1 recorded"])?;
     assert_eq!(cloud.instances()?, ["a", "c", "old"]);
 
-    // The adopted machines are in their island again.
+    // The recorded machines are in their island again.
     cloud.check("saltern machine destroy --island test --yes", 0, &["3 destroyed"])?;
     assert!(cloud.instances()?.is_empty());
     Ok(())

@@ -125,7 +125,7 @@ fn tokens_need_a_permission_for_each_name(cloud: &Cloud, foreign_jid: &str) -> a
     ensure!(destroyed["lab"]["program"]["web-1"]["state"] == "destroyed", "{destroyed}");
     ensure!(cloud.instances()? == ["db-1"]);
 
-    let audit = cloud.run("saltern audit -o table")?;
+    let audit = cloud.run("saltern audit --limit 100")?;
     for parts in [
         ["maker", "machine.apply", "web-1"],
         ["remover", "machine.destroy", "web-1"],
@@ -174,7 +174,7 @@ fn orchestrations_and_schedules_render_a_map(cloud: &Cloud) -> anyhow::Result<()
     cloud.check(orchestrate, 0, &["stopped"])?;
     ensure!(cloud.instances()? == ["shop-1", "shop-2"]);
 
-    cloud.run("saltern schedule run refill")?;
+    cloud.run("saltern automation run refill")?;
     cloud.instance_file("shop-3").map(drop)
 }
 
@@ -186,7 +186,7 @@ fn an_event_creates_only_what_its_rule_allows(cloud: &Cloud) -> anyhow::Result<(
         ("grow", "web-1", "private_ips"),
     ] {
         cloud.run(&format!("salt-run event.send {rule} '{}'", json!({"name": name})))?;
-        cloud.retry(&format!("saltern reactor history {rule} -o json | grep '{outcome}'"))?;
+        cloud.retry(&format!("saltern automation history {rule} -o json | grep '{outcome}'"))?;
     }
     ensure!(cloud.instances()? == ["shop-1", "shop-2", "shop-3", "web-1"]);
     cloud.check("saltern audit -o table | grep web-1", 0, &["machine.apply"])?;

@@ -10,7 +10,11 @@ async fn imported_files_and_a_pillar_with_a_secret_both_define_providers() -> an
     cloud
         .run("mkdir -p pillar salt/cloud.providers.d && mv cloud.providers cloud.profiles salt")?;
     cloud.write("salt/cloud.providers.d/google.conf", "google: {driver: gce}")?;
-    cloud.check("saltern import salt --output-dir new", 1, &["the driver gce is not supported"])?;
+    cloud.check(
+        "saltern migrate import salt --output-dir new",
+        1,
+        &["the driver gce is not supported"],
+    )?;
     cloud.run("mv new/cloud/* . && saltern machine create bare from-files")?;
 
     // The provider moves into the pillar, and its token into a secret.

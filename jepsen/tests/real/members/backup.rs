@@ -283,8 +283,7 @@ async fn an_invalid_or_truncated_backup_is_refused_before_anything_is_written() 
     ensure!(revision > 0);
 
     // An existing archive is not overwritten: exit code 64 (usage error).
-    let again =
-        test_cluster.saltern(&[0], &["snapshot", "save", &archive.display().to_string()])?;
+    let again = test_cluster.saltern(&[0], &["backup", "save", &archive.display().to_string()])?;
     ensure!(
         again.status.code() == Some(64),
         "an archive is not overwritten: {}",
@@ -299,7 +298,7 @@ async fn an_invalid_or_truncated_backup_is_refused_before_anything_is_written() 
             backup.kept == 2
                 && backup.failure.is_none()
                 && backup.age_seconds.is_some()
-                && backup.revision.is_some()
+                && backup.log_index.is_some()
         })
     };
 
@@ -308,8 +307,7 @@ async fn an_invalid_or_truncated_backup_is_refused_before_anything_is_written() 
     writer.stop().await?;
     let newest =
         backups.join(status.backup.and_then(|backup| backup.newest).context("it has a name")?);
-    let verified =
-        test_cluster.saltern(&[0], &["snapshot", "verify", &newest.display().to_string()]);
+    let verified = test_cluster.saltern(&[0], &["backup", "verify", &newest.display().to_string()]);
 
     // The schedule may have deleted the file by now. If the file still exists it must be intact,
     // because a backup gets its final name only when it is complete.
@@ -339,7 +337,7 @@ async fn an_invalid_or_truncated_backup_is_refused_before_anything_is_written() 
     for (what, bytes) in damaged_archives {
         std::fs::write(&damaged_file, bytes)?;
         let verified = test_cluster
-            .saltern(&[0], &["snapshot", "verify", &damaged_file.display().to_string()])?;
+            .saltern(&[0], &["backup", "verify", &damaged_file.display().to_string()])?;
         ensure!(verified.status.code() == Some(65), "{what}: {}", describe_output(&verified));
         let output = backup_steps::try_restore(&test_cluster, 0, &damaged_file, None, None)?;
         ensure!(output.status.code() == Some(65), "{what}: {}", describe_output(&output));

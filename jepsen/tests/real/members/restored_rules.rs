@@ -78,7 +78,7 @@ async fn a_restore_freezes_all_rules_and_repeats_no_reaction() -> anyhow::Result
     // A rule continues from the restore, and records the gap before it.
     shell.run("saltern unfreeze --restore")?;
     shell.retry("grep -x active/frozen $LAB/ran")?;
-    shell.check_output("saltern reactor history active -o json", 0, &["salt/gap"])?;
+    shell.check_output("saltern automation history active -o json", 0, &["salt/gap"])?;
 
     // The pauses that the backup has are still the operator's.
     shell.check_output("saltern automation show beat", 0, &["paused by"])?;
@@ -88,7 +88,7 @@ async fn a_restore_freezes_all_rules_and_repeats_no_reaction() -> anyhow::Result
     react("behind/new")?;
 
     // Rules take events in order, so any repeated reaction has opened its job by now.
-    shell.retry("saltern job active -o json > $LAB/open && ! grep jid $LAB/open")?;
+    shell.retry("saltern job list --active -o json > $LAB/open && ! grep jid $LAB/open")?;
     let ran = shell.run("sort $LAB/ran")?;
     let expected = [
         "active/after",

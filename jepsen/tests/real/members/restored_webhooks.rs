@@ -27,7 +27,7 @@ async fn a_webhook_outlives_rotations_a_recovery_and_a_restore() -> anyhow::Resu
         anyhow::Ok(())
     };
 
-    let create = "saltern webhook create ci --kind bearer --secret-stdin";
+    let create = "saltern event webhook create ci --kind bearer --secret-stdin";
     shell.retry(&format!("echo {SECRET} | {create}"))?;
     post("first")?;
 
@@ -55,7 +55,7 @@ async fn a_webhook_outlives_rotations_a_recovery_and_a_restore() -> anyhow::Resu
     test_cluster.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
     check("restored")?;
 
-    let tags = shell.run("saltern event list --tag 'salt/netapi/*' | awk '{print $3}'")?;
+    let tags = shell.run("saltern event list --tag 'salt/netapi/*' | awk 'NR > 1 {print $3}'")?;
     let expected = ["first", "rotated", "recovered", "restored"];
     assert_eq!(tags.replace("salt/netapi/hook/ci/", "").lines().collect::<Vec<_>>(), expected);
     Ok(())

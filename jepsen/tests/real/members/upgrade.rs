@@ -308,7 +308,7 @@ impl Upgrade {
     /// Pauses the schedule, and checks that each of its due times ran exactly once.
     async fn check_schedule(&self) -> anyhow::Result<()> {
         self.saltern(&MASTERS, "automation pause tick")?;
-        let history = self.saltern(&MASTERS, "schedule history tick --limit 500 -o ndjson")?;
+        let history = self.saltern(&MASTERS, "automation history tick --limit 500 -o ndjson")?;
         let mut due_times = Vec::new();
         for line in history.lines() {
             let record: ReactionRecord = serde_json::from_str(line)?;

@@ -93,8 +93,8 @@ async fn a_rule_repairs_a_watched_file_and_the_repair_causes_no_event() -> anyho
     scenario.wait_for_two_checks()?;
 
     let changes = scenario.run("saltern event list --tag 'salt/beacon/minion-1/motd/*'")?;
-    ensure!(changes.lines().count() == 2, "{changes}");
-    ensure!(changes.lines().all(|line| line.contains("IN_MODIFY")), "{changes}");
+    let rows: Vec<&str> = changes.lines().skip(1).collect();
+    ensure!(rows.len() == 2 && rows.iter().all(|row| row.contains("IN_MODIFY")), "{changes}");
 
     let typo = "salt '*' beacons.add memusage '[{percent: 90, intervall: 5}]' || true";
     scenario.shell.check_output(typo, 0, &["unknown option intervall"]).map(drop)

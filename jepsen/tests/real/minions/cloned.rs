@@ -52,7 +52,7 @@ async fn check_clone_detection(masters: usize) -> anyhow::Result<()> {
         &environment,
     )?;
 
-    shell.retry("saltern minion list | grep 'minion-1: cloned'")?;
+    shell.retry("saltern minion list | grep 'minion-1  *cloned'")?;
     shell.check_output(
         "saltern doctor --no-local",
         1,

@@ -123,5 +123,5 @@ async fn mine_data_sent_through_one_master_is_read_through_another_before_and_af
 /// Returns the log index that the master with index `master` has applied.
 async fn newest_revision(test_cluster: &RealCluster, master: usize) -> anyhow::Result<u64> {
     let answer = test_cluster.cluster.client(master).send(ListSettings.undecoded()).await?;
-    Ok(answer.revision.0)
+    Ok(answer.log_index.0)
 }

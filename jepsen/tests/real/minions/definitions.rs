@@ -89,7 +89,7 @@ fn the_pillar_applies_and_its_secrets_are_masked(shell: &Shell) -> anyhow::Resul
         &["contains a secret, so it cannot leave this minion"],
     )?;
 
-    let watch = "timeout 100 saltern event watch --from 0.0 --count 1 -o ndjson";
+    let watch = "timeout 100 saltern event follow --after 0.0 --count 1 -o ndjson";
     shell.check_output(&format!("{watch} --tag salt/minion/minion-1/invalid"), 0, &["broken"])?;
 
     // Definitions that are too large leave the previous ones in effect.

@@ -10,7 +10,7 @@ const SALT_CALL: &str = "SALTERN_MINION_CONFIG=$LAB/minion-1/minion.yaml salt-ca
 /// Returns the first `count` events of the cluster whose tags match `glob`.
 fn first_events(shell: &Shell, glob: &str, count: usize) -> anyhow::Result<Vec<Value>> {
     let lines = shell.retry(&format!(
-        "timeout 100 saltern event watch --from 0.0 --tag '{glob}' --count {count} -o ndjson"
+        "timeout 100 saltern event follow --after 0.0 --tag '{glob}' --count {count} -o ndjson"
     ))?;
     Ok(lines.lines().map(serde_json::from_str).collect::<Result<_, _>>()?)
 }

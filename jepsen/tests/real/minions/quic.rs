@@ -100,8 +100,8 @@ async fn wait_for_reports(
                 ensure!(value.total_cmp(&f64::from(expected)).is_eq(), "{metric} is {value}");
             }
 
-            let list = testbed.saltern(&["minion", "list"])?;
-            ensure!(list.contains(&format!("over {name}")), "{list}");
+            let list = testbed.saltern(&["minion", "list", "--wide"])?;
+            ensure!(list.contains(&format!("  {name} ")), "{list}");
             ensure!(list.contains("fell back to TCP") == (fallbacks > 0), "{list}");
 
             // The exit code of `doctor` also depends on its other findings.

@@ -10,7 +10,7 @@ const SALT_CALL: &str = "SALTERN_MINION_CONFIG=$LAB/minion-1/minion.yaml salt-ca
 /// Returns the data of the return events of the schedule `name`, in the order of the log.
 fn returns_of(shell: &Shell, name: &str) -> anyhow::Result<Vec<Value>> {
     let lines = shell.run(
-        "timeout 2 saltern event watch --from 0.0 --tag 'salt/job/*/ret/*' -o ndjson || true",
+        "timeout 2 saltern event follow --after 0.0 --tag 'salt/job/*/ret/*' -o ndjson || true",
     )?;
     let events = lines.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     Ok(events.map(|event| event["data"].clone()).filter(|data| data["schedule"] == name).collect())

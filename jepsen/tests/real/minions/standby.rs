@@ -210,7 +210,7 @@ async fn an_operator_moves_minions_during_jobs_and_is_told_which_stayed_and_why(
     // Move two minions without naming a destination. Each chooses another master, and neither
     // stays.
     burst.submit(&mut test_cluster.cluster.client(0)).await?;
-    let output = test_cluster.saltern(&[1], &["minion", "move", "minion-1", "minion-2"])?;
+    let output = test_cluster.saltern(&[1], &["minion", "move", "-L", "minion-1,minion-2"])?;
     ensure!(output.status.code() == Some(0), "{}", describe_output(&output));
     ensure!(
         String::from_utf8_lossy(&output.stdout).starts_with("moved 2 of 2 minions\n"),
@@ -279,7 +279,7 @@ async fn check_move_refusals(
     )?;
 
     let known = ["master \"m9\" not found", &draining, &dead];
-    check(test_cluster, &["minion", "move", "minion-1", "--to", "m9"], 1, &known)?;
+    check(test_cluster, &["minion", "move", "minion-1", "--to", "m9"], 2, &known)?;
 
     // A draining master is refused as the destination.
     let output = test_cluster.saltern(&[others[0]], &["cluster", "drain", &draining, "--yes"])?;
@@ -329,17 +329,16 @@ async fn check_minion_list_columns(
         .cluster
         .wait(master, "every round trip to be known", ListMinions, measured)
         .await?;
-    let output = test_cluster.saltern(&[master], &["minion", "list", "-o", "table"])?;
+    let output = test_cluster.saltern(&[master], &["minion", "list", "--wide"])?;
     let table = String::from_utf8_lossy(&output.stdout).into_owned();
-    let heading = ["MINION", "PRESENCE", "MASTER", "SINCE", "ROUND TRIP", "VERSION", "LAST JOB"];
+    let heading = ["MINION", "CONDITION", "MASTER", "SINCE", "ROUND TRIP", "VERSION", "LAST JOB"];
     ensure!(
         heading.iter().all(|word| table.lines().next().is_some_and(|line| line.contains(word))),
         "{table}"
     );
     ensure!(table.contains(" ms ") && table.contains(&jid.to_string()), "{table}");
 
-    let coverage = format!("connected {} of {MINIONS} (2/3 masters)", MINIONS - 1);
-    ensure!(table.contains(&coverage), "{table}");
+    ensure!(table.contains(" 1 offline") && table.contains("Only 2 of 3 masters"), "{table}");
     Ok(())
 }
 

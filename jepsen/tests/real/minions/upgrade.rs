@@ -121,7 +121,7 @@ async fn a_binary_that_crashes_at_start_leaves_the_host_connected_and_stops_the_
     lab.wait_for_starts(3).await?;
 
     // The job is over, and has reached only one minion.
-    lab.shell.retry("lacks agent.upgrade saltern job active")?;
+    lab.shell.retry("lacks agent.upgrade saltern job list --active")?;
     let minions = lab.cluster.cluster.fleet.minions.iter();
     assert_eq!(minions.filter(|minion| minion.data().join("programs").exists()).count(), 1);
     Ok(())

@@ -333,7 +333,7 @@ fn is_fair(quiet: &[Duration], busy: &[Duration]) -> bool {
     median(busy.to_vec()) <= median(quiet.to_vec()).max(NOISE_FLOOR) * 10
 }
 
-/// A running `saltern event watch` process, which is killed on drop.
+/// A running `saltern event follow` process, which is killed on drop.
 struct EventWatcher(Child);
 
 impl Drop for EventWatcher {
@@ -351,7 +351,7 @@ fn watch_events(
 ) -> anyhow::Result<EventWatcher> {
     let fleet = &test_cluster.cluster.fleet;
     let child = Command::new(&fleet.binaries().cli)
-        .args(["event", "watch", "--tag", "saltern/notice/*", "-o", "ndjson"])
+        .args(["event", "follow", "--tag", "saltern/notice/*", "-o", "ndjson"])
         .env("SALTERN_SERVER", format!("unix://{}", fleet.masters[master].socket().display()))
         .stdout(std::fs::File::create(file)?)
         .stderr(Stdio::null())

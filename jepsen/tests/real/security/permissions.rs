@@ -81,7 +81,7 @@ async fn a_token_reads_only_its_targets_and_allow_tgt_restricts_mine_values() ->
             &["minion", "list", "-o", "json"][..],
             &["key", "list", "-o", "json"],
             &["job", "list", "-o", "json"],
-            &["mine", "get", "*", "api_key", "-o", "json"],
+            &["minion", "mine", "*", "api_key", "-o", "json"],
         ] {
             let output = saltern(&test_cluster, 0, &token, arguments)?;
             let printed = describe_output(&output);
@@ -117,7 +117,7 @@ async fn a_token_reads_only_its_targets_and_allow_tgt_restricts_mine_values() ->
         "an unrestricted value is public"
     );
     ensure!(
-        as_admin(&["mine", "get", "*", "api_key", "-o", "json"])?.contains(SECRET),
+        as_admin(&["minion", "mine", "*", "api_key", "-o", "json"])?.contains(SECRET),
         "an admin must see the value"
     );
     Ok(())
@@ -390,7 +390,7 @@ async fn deep_values_and_control_characters_are_printed_safely_in_every_format()
         "minion show minion-1",
         "run -t 120 minion-1 grains.items",
     ] {
-        for format in ["nested", "json", "ndjson", "yaml", "table"] {
+        for format in ["text", "json", "ndjson", "yaml", "table"] {
             let shown = shell.run(&format!("saltern {read} -o {format}"))?;
             ensure!(
                 (format == "table" || shown.contains("side"))
@@ -522,7 +522,7 @@ async fn a_token_needs_its_own_permission_for_events_keys_urls_and_runners() -> 
     }
 
     // The minion submits its deleted key again, so only the accepted keys count.
-    let keys = shell.run("saltern key list | sed '/^Denied Keys/,$d'")?;
+    let keys = shell.run("saltern key list --state accepted")?;
     ensure!(keys.contains("minion-1") && !keys.contains("minion-2"), "{keys}");
     let listed = "events:deploy/*,keys:minion-2,urls:http://127.0.0.1:1/hooks/,runners:test.sleep";
     shell.check_output("saltern token list -o table", 0, &[listed])?;

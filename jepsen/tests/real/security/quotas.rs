@@ -214,7 +214,7 @@ async fn a_token_or_webhook_over_its_quota_is_refused_but_no_admin_is_locked_out
          saltern config set token_quota_bytes 1048576
          saltern config set webhook_quota_bytes 1048576
          for name in noisy quiet; do
-             echo {secret} | saltern webhook create $name --kind bearer --secret-stdin
+             echo {secret} | saltern event webhook create $name --kind bearer --secret-stdin
          done
          printf '{{\"tag\": \"a\", \"data\": {{\"text\": \"%060000d\"}}}}' 0 > event.json"
     ))?;

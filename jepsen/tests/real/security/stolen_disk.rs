@@ -38,7 +38,7 @@ async fn copy_disk(test_cluster: &mut RealCluster) -> anyhow::Result<PathBuf> {
 
 /// Pings minion-1 through an up-to-date master, which ensures that the minion has the current
 /// master list. A minion that is cut off from all masters during the change obeys the masters that
-/// it knows for up to a day (ADR 0036).
+/// it knows for up to a day (ADR 36).
 async fn ensure_minion_has_current_master_list(test_cluster: &RealCluster) -> anyhow::Result<()> {
     let mut job = jobs::for_all("test.ping", &[]);
     job.target.expression = "minion-1".into();

@@ -149,7 +149,7 @@ async fn an_attached_host_is_an_ordinary_minion_that_fails_over() -> anyhow::Res
     lab.shell.retry("salt -G role:web test.ping")?;
     lab.shell.run("salt web1 state.apply motd")?;
     assert_eq!(fs::read_to_string(lab.host.path("/etc/motd"))?, "hello web1\n");
-    lab.shell.check_output("saltern enrolment list", 0, &["There are no enrolment tokens"])?;
+    lab.shell.check_output("saltern key enrolment list", 0, &["There are no enrolment tokens"])?;
 
     // The host gets its program with each login, so an upgrade skips it and goes on.
     let upgrade = "saltern minion upgrade web1 --binary /bin/true";
@@ -222,16 +222,16 @@ async fn once_catches_up_on_deployments_and_leaves() -> anyhow::Result<()> {
     lab.push_trees()?;
     lab.shell.check_output(&once, 0, &["web1: attached", "web1: done: no job is open"])?;
 
-    lab.shell.check_output("saltern deploy web1 motd -t 1", 3, &[])?;
+    lab.shell.check_output("saltern apply web1 motd --queue 1d --yes -t 1", 3, &[])?;
     let as_yaml = format!("{once} -o yaml | grep -c -e '^---$' -e '^state: done$'");
     assert_eq!(lab.shell.run(&as_yaml)?, "3", "each of the two events is a document");
 
     assert_eq!(fs::read_to_string(lab.host.path("/etc/motd"))?, "hello web1\n");
-    lab.shell.run("saltern job active -o json > $LAB/open && ! grep jid $LAB/open")?;
+    lab.shell.run("saltern job list --active -o json > $LAB/open && ! grep jid $LAB/open")?;
     lab.wait_on_host("flock -n /var/lib/saltern/minion/lock true").await?;
 
     // A job that does not end cannot keep the command waiting.
-    lab.shell.run(&format!("saltern run --async --ttl 10m web1 cmd.run {GATED}"))?;
+    lab.shell.run(&format!("saltern run --async --queue 10m web1 cmd.run {GATED}"))?;
     let limited = format!("{once} --time-limit 3s");
     lab.shell.check_output(&limited, 1, &["was not done within the time limit"]).map(drop)
 }
@@ -282,7 +282,7 @@ async fn a_viewer_attaches_the_hosts_that_an_admin_accepts() -> anyhow::Result<(
     lab.wait_on_host("flock -n /var/lib/saltern/minion/lock true").await?;
 
     // A token for other minions would not see this job, and leave too early.
-    lab.shell.run("saltern run --async --ttl 10m web1 cmd.run 'touch /tmp/ran'")?;
+    lab.shell.run("saltern run --async --queue 10m web1 cmd.run 'touch /tmp/ran'")?;
     lab.shell.run("saltern token create dba --role viewer --target 'db*' > $LAB/dba")?;
     let as_dba = format!("{ATTACH} --once --token-file $LAB/dba");
     lab.shell.check_output(&as_dba, 1, &["web1: failed", "not allowed to read minion web1"])?;
@@ -302,7 +302,7 @@ async fn masters_are_reached_under_other_addresses_than_they_advertise() -> anyh
     let attach = lab.attach("log")?;
     lab.wait_for_lines("log", "web1: .*127.255.255.254.*cannot reach the master", 1)?;
     drop(attach);
-    lab.shell.check_output("saltern enrolment list", 0, &["There are no enrolment tokens"])?;
+    lab.shell.check_output("saltern key enrolment list", 0, &["There are no enrolment tokens"])?;
 
     // At the second login, the host has stored the list with the advertised address.
     for _ in 0..2 {

@@ -1,5 +1,5 @@
-//! The script of `saltern enrolment token --script`, and the downloads that the masters serve for
-//! it. `long::cloud_init` tests the same with cloud-init and systemd.
+//! The script of `saltern key enrolment token --script`, and the downloads that the masters serve
+//! for it. `long::cloud_init` tests the same with cloud-init and systemd.
 
 use crate::support::minion_builds::upload_static_minion;
 use crate::support::shell::Shell;
@@ -42,7 +42,8 @@ async fn the_script_passes_over_a_dead_and_a_forged_master() -> anyhow::Result<(
     let masters = format!("127.0.0.1:1,{},{}", forger.local_addr()?, session_address(&cluster));
     tokio::spawn(serve_forgery(forger));
     let script = shell.run(&format!(
-        "saltern enrolment token 'web*' --uses 2 --script --master {masters} --grain 'role=$(id) é'"
+        "saltern key enrolment token 'web*' --uses 2 --script --master {masters} \
+         --grain 'role=$(id) é'"
     ))?;
 
     // One host has curl, and the other has only the wget of BusyBox.
@@ -74,16 +75,16 @@ async fn without_a_binary_only_an_image_with_the_minion_gets_a_token() -> anyhow
     let shell = Shell::of(&cluster)?;
 
     let remedy = ["saltern minion binaries upload"];
-    shell.check_output("saltern enrolment token web1 --cloud-init", 64, &remedy)?;
-    shell.check_output("saltern enrolment token web1 --highstate", 64, &["--cloud-init"])?;
-    assert_eq!(shell.run("saltern enrolment list -o json")?, "[]");
+    shell.check_output("saltern key enrolment token web1 --cloud-init", 64, &remedy)?;
+    shell.check_output("saltern key enrolment token web1 --highstate", 64, &["--cloud-init"])?;
+    assert_eq!(shell.run("saltern key enrolment list -o json")?, "[]");
 
     let host = ssh_host::start("web1", System::Debian)?;
     fs::copy(
         cluster.cluster.fleet.binaries().static_minion(),
         host.path("/usr/bin/saltern-minion"),
     )?;
-    let script = shell.run("saltern enrolment token web1 --script --preinstalled")?;
+    let script = shell.run("saltern key enrolment token web1 --script --preinstalled")?;
     fs::write(host.path("/tmp/script"), format!("{script}\n"))?;
     host.run(INSTALL)?;
     shell.retry("salt web1 test.ping")?;

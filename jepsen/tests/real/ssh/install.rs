@@ -44,7 +44,7 @@ async fn wait_on_host(host: &SshHost, condition: &str) -> anyhow::Result<()> {
 
 /// Fails if the cluster has an enrolment token, or if `host` keeps one.
 async fn check_that_no_token_is_left(shell: &Shell, host: &SshHost) -> anyhow::Result<()> {
-    let tokens: Value = serde_json::from_str(&shell.run("saltern enrolment list -o json")?)?;
+    let tokens: Value = serde_json::from_str(&shell.run("saltern key enrolment list -o json")?)?;
     ensure!(tokens == json!([]), "tokens are left: {tokens}");
     wait_on_host(host, "[ -d /etc/saltern ] && ! grep -r sle_ /etc/saltern").await
 }

@@ -173,8 +173,8 @@ fn an_event_stays_foreign_on_its_way_to_a_minion(lab: &mut PillarLab) -> Result<
 
     lab.run("salt minion-2 event.send alarm \"host=a;touch $LAB/won\"")?;
     lab.retry(
-        "jid=$(saltern job list --failed --limit 1 -o table | grep -o '^ *[0-9]\\{20\\}') && \
-         saltern job show $jid -o json | grep 'from an event adds a command'",
+        "jid=$(saltern job list --failed --limit 1 | grep -F state. | grep -om1 '[0-9]\\{20\\}') \
+         && saltern job show $jid -o json | grep 'from an event adds a command'",
     )?;
     lab.run("test ! -e $LAB/won")?;
 
@@ -186,5 +186,5 @@ fn an_event_stays_foreign_on_its_way_to_a_minion(lab: &mut PillarLab) -> Result<
 
 /// Waits until the history of `rule` has a refusal with `reason`.
 fn wait_for_refusal(lab: &PillarLab, rule: &str, reason: &str) -> Result<()> {
-    lab.retry(&format!("saltern reactor history {rule} -o json | grep '{reason}'")).map(drop)
+    lab.retry(&format!("saltern automation history {rule} -o json | grep '{reason}'")).map(drop)
 }

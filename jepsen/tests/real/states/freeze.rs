@@ -46,7 +46,7 @@ impl FreezeScenario {
         let jid = self.shell.start_job("minion-2 state.deploy")?;
 
         let unknown = "the target lists minion-9, which you cannot access or which is not";
-        self.check("saltern freeze -L minion-1,minion-9 --reason typo", 1, &[unknown])?;
+        self.check("saltern freeze -L minion-1,minion-9 --reason typo", 2, &[unknown])?;
         self.check("saltern freeze 'db-*' --reason typo", 2, &["No minions matched"])?;
 
         // Unfreezing points out the job that is still waiting.
@@ -60,13 +60,13 @@ impl FreezeScenario {
 
     fn the_freeze_is_shown(&self) -> anyhow::Result<()> {
         for line in [
-            "saltern --consistent freezes",
+            "stops '*' --consistent",
             "saltern --consistent minion list",
             "saltern --consistent minion show minion-2",
             "saltern run minion-1 -t 120 cmd.run true",
             "salt minion-1 state.apply test=True",
             "saltern plan minion-1",
-            "saltern drift minion-1",
+            "saltern plan --drift minion-1",
             "saltern doctor --no-local -o json || true",
             &format!("{SALT_CALL} state.apply test=True"),
         ] {
@@ -106,7 +106,10 @@ impl FreezeScenario {
         self.check(&format!("{pager} freeze minion-1 --reason mine"), 0, &["frozen by pager"])?;
         self.check(&format!("{pager} unfreeze minion-1 --force"), 77, &["state.enable"])?;
         self.check(&format!("{pager} unfreeze minion-1"), 1, &["(disk swap)"])?;
-        self.check(&format!("{pager} freezes | grep -c minion-2"), 1, &[]).map(drop)
+        let status = format!("{pager} status '*' || test $? = 1");
+        let seen = self.check(&status, 0, &["minion-1 is frozen"])?;
+        anyhow::ensure!(!seen.contains("minion-2"), "{seen}");
+        Ok(())
     }
 
     fn the_web_ui_freezes_and_unfreezes(&self) -> anyhow::Result<()> {
@@ -137,14 +140,14 @@ impl FreezeScenario {
 
     /// Checks the runs on minion-1, and the job `queued` on minion-2, which was offline until now.
     fn every_kind_of_run_is_refused(&mut self, plan: &str, queued: &str) -> anyhow::Result<()> {
-        self.shell.retry("saltern --consistent freezes")?;
+        self.shell.retry("stops '*' --consistent")?;
         self.shell.retry("salt minion-1 cmd.run true")?;
         for line in [
             "salt minion-1 state.apply",
             "salt minion-1 state.apply test=False concurrent=True",
             "salt minion-1 state.single file.managed $LAB/minion-1.out",
             "saltern run minion-1 -b 1 -t 120 state.highstate",
-            "saltern deploy minion-1",
+            "saltern apply minion-1 --queue 90d --yes",
             &format!("saltern apply {plan}"),
             &format!("{SALT_CALL} state.apply"),
         ] {
@@ -159,7 +162,7 @@ impl FreezeScenario {
     /// Lets the freeze expire. The refused `plan` can then still be applied.
     fn a_freeze_ends_without_running_anything(&self, plan: &str) -> anyhow::Result<()> {
         self.run("saltern freeze '*' --reason 'almost done' --for 1s")?;
-        self.shell.retry("saltern --consistent freezes 2>&1 | grep 'Nothing is frozen'")?;
+        self.shell.retry("stops '*' --consistent | grep 'Nothing is frozen'")?;
         self.run(&format!("saltern apply {plan}"))?;
         self.run("grep -x one minion-1.out && test ! -e minion-2.out").map(drop)
     }
@@ -175,7 +178,7 @@ impl FreezeScenario {
         let plan = self.plan(&format!("minion-1 --at {id}"))?;
         self.run(&format!("saltern apply {plan} && grep -x one minion-1.out"))?;
 
-        self.check("saltern plan minion-1 --at 0000000", 1, &["has no revision \"0000000\""])?;
+        self.check("saltern plan minion-1 --at 0000000", 2, &["has no revision \"0000000\""])?;
         let positional = format!("saltern run minion-1 state.plan out '' base at={id}");
         self.check(&positional, 64, &["has too many positional arguments; pass at= and"])?;
         let local = format!("{SALT_CALL} state.plan at={id} || true");

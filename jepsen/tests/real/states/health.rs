@@ -4,9 +4,9 @@
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use saltern_api_types::endpoints::{
-    DownloadInventoryCsv, DownloadInventoryJson, Endpoint, ListDrift, ListHosts, ListStateRuns,
+    DownloadInventoryCsv, DownloadInventoryJson, Endpoint, ListDrift, ListMinions, ListStateRuns,
 };
-use saltern_api_types::host::{HostPage, HostView};
+use saltern_api_types::minion::{MinionList, MinionView};
 use saltern_jepsen::real::RealCluster;
 
 /// An SLS file whose second state fails on a minion while the file `<minion id>.broken` exists.
@@ -52,7 +52,7 @@ impl HealthScenario {
 
         // A mistyped name is no failure of the hosts, and no run that would make them healthy.
         self.shell.run("saltern run '*' -t 120 state.apply nosuch; test $? = 1")?;
-        let counts = parse_page(&self.get(&format!("{}?limit=0", ListHosts::PATH))?)?.counts;
+        let counts = parse_page(&self.get(&format!("{}?limit=0", ListMinions::PATH))?)?.counts;
         assert_eq!((counts.failed, counts.healthy, counts.no_recent_run), (0, 0, 3));
 
         for line in [
@@ -60,7 +60,7 @@ impl HealthScenario {
             "touch $LAB/minion-1.broken",
             "saltern run '*' -t 120 state.apply; test $? = 1",
             "echo edited > $LAB/minion-2.conf",
-            "saltern drift minion-2 -t 120; test $? = 1",
+            "saltern plan --drift minion-2 -t 120; test $? = 1",
             "saltern run minion-1 -t 120 state.single test.nop unrelated",
             "saltern freeze minion-3 --reason 'disk swap'",
         ] {
@@ -69,7 +69,7 @@ impl HealthScenario {
 
         let minion = &mut self.test_cluster.cluster.fleet.minions[2];
         minion.process.take().context("it runs")?.kill();
-        self.shell.retry("saltern minion inventory --condition offline | grep minion-3").map(drop)
+        self.shell.retry("saltern minion list --condition offline | grep minion-3").map(drop)
     }
 
     fn each_host_has_its_conditions(&self) -> anyhow::Result<()> {
@@ -79,13 +79,13 @@ impl HealthScenario {
             ("offline", "minion-3"),
             ("frozen", "minion-3"),
         ] {
-            assert_eq!(self.inventory(&format!("--condition {condition}"))?, [minion]);
-            let gauge = format!("saltern_hosts{{condition=\"{condition}\"}} 1\n");
+            assert_eq!(self.list(&format!("--condition {condition}"))?, [minion]);
+            let gauge = format!("saltern_minions{{condition=\"{condition}\"}} 1\n");
             ensure!(self.get("/metrics")?.contains(&gauge), "no {gauge}");
         }
 
         let list = self.shell.run("saltern minion list --condition failed -o table")?;
-        ensure!(list.contains("connected, failed") && !list.contains("minion-2"), "{list}");
+        ensure!(list.contains("minion-1  failed") && !list.contains("minion-2"), "{list}");
         let runs = ["state.single", "1 of 2 states failed", "check (cmd.run)"];
         self.shell.check_output("saltern minion runs minion-1", 0, &runs)?;
         ensure!(self.get("/metrics")?.contains("saltern_states_failed_total 1\n"));
@@ -94,25 +94,30 @@ impl HealthScenario {
     }
 
     fn hosts_are_filtered_paged_and_exported(&self) -> anyhow::Result<()> {
-        assert_eq!(self.inventory("-G labels:role:db")?, ["minion-2"]);
-        assert_eq!(self.inventory("--search 'ROLE=db minion'")?, ["minion-2"]);
-        assert_eq!(self.inventory("-C 'not minion-1' --sort condition")?, ["minion-3", "minion-2"]);
+        assert_eq!(self.list("-G labels:role:db")?, ["minion-2"]);
+        assert_eq!(self.list("--search 'ROLE=db minion'")?, ["minion-2"]);
+        assert_eq!(self.list("-C 'not minion-1' --sort condition")?, ["minion-3", "minion-2"]);
 
-        let page = parse_page(&self.get(&format!("{}?limit=1&offset=1", ListHosts::PATH))?)?;
-        assert_eq!((page.hosts[0].id.as_str(), page.matching, page.next), ("minion-2", 3, Some(2)));
+        let page = parse_page(&self.get(&format!("{}?limit=1&offset=1", ListMinions::PATH))?)?;
+        assert_eq!((page.matching, page.next), (3, Some(2)));
+        assert_eq!(page.minions[0].id.as_str(), "minion-2");
+
+        let page = parse_page(&self.get(&format!("{}?descending=true", ListMinions::PATH))?)?;
+        assert_eq!((page.minions.len(), page.minions[0].id.as_str()), (3, "minion-3"));
+        self.shell.check_output("saltern minion list 'mail-*'", 2, &["no minion matches"])?;
 
         self.shell.run("saltern run minion-2 -t 120 grains.setval rack '=1+1'")?;
         self.shell.retry("saltern minion grain-changes minion-2 | grep 'rack .*=1+1'")?;
-        let csv = self.shell.run("saltern minion inventory minion-2 --grains rack --csv")?;
+        let csv = self.shell.run("saltern minion list minion-2 --grains rack --csv")?;
         ensure!(csv.contains(",grains.rack\nminion-2,") && csv.ends_with(",'=1+1"), "{csv}");
 
-        let exported: Vec<HostView> =
+        let exported: Vec<MinionView> =
             serde_json::from_str(&self.get(DownloadInventoryJson::PATH)?)?;
         assert_eq!(exported.len(), 3);
 
-        let refusal = self.get(&format!("{}?limit=1001", ListHosts::PATH))?;
-        ensure!(refusal.contains("hosts per page, and use `offset`"), "{refusal}");
-        let two_formats = "saltern minion inventory --csv -o json";
+        let refusal = self.get(&format!("{}?limit=1001", ListMinions::PATH))?;
+        ensure!(refusal.contains("minions per page, and use `offset`"), "{refusal}");
+        let two_formats = "saltern minion list --csv -o json";
         self.shell.check_output(two_formats, 64, &["--csv is an output format of its own"])?;
         Ok(())
     }
@@ -121,7 +126,7 @@ impl HealthScenario {
         let token = self.shell.run("saltern token create eve --role viewer --target minion-2")?;
         let get = |path: &str| self.curl(&format!("-H 'Authorization: Bearer {token}'"), path);
 
-        let counts = parse_page(&get(&format!("{}?target=minion-*", ListHosts::PATH))?)?.counts;
+        let counts = parse_page(&get(&format!("{}?target=minion-*", ListMinions::PATH))?)?.counts;
         assert_eq!((counts.all, counts.failed, counts.drifted), (1, 0, 1));
         let csv = get(DownloadInventoryCsv::PATH)?;
         ensure!(csv.contains("minion-2") && !csv.contains("minion-1"), "{csv}");
@@ -159,18 +164,18 @@ impl HealthScenario {
         self.shell.run("rm $LAB/minion-1.broken")?;
         self.shell.run("saltern run 'minion-[12]' -t 120 state.apply")?;
 
-        let counts = parse_page(&self.get(&format!("{}?limit=0", ListHosts::PATH))?)?.counts;
+        let counts = parse_page(&self.get(&format!("{}?limit=0", ListMinions::PATH))?)?.counts;
         assert_eq!((counts.all, counts.failed, counts.drifted), (3, 0, 0));
         assert_eq!(counts.no_recent_run, 0);
         ensure!(!self.get(ListDrift::PATH)?.contains("minion-2.conf"));
         Ok(())
     }
 
-    /// Returns the ids of the hosts that `saltern minion inventory` lists with `arguments`.
-    fn inventory(&self, arguments: &str) -> anyhow::Result<Vec<String>> {
-        let output = self.shell.run(&format!("saltern minion inventory {arguments} -o json"))?;
-        let hosts: Vec<HostView> = serde_json::from_str(&output)?;
-        Ok(hosts.iter().map(|host| host.id.to_string()).collect())
+    /// Returns the ids of the minions that `saltern minion list` lists with `arguments`.
+    fn list(&self, arguments: &str) -> anyhow::Result<Vec<String>> {
+        let output = self.shell.run(&format!("saltern minion list {arguments} -o json"))?;
+        let list: MinionList = serde_json::from_str(&output)?;
+        Ok(list.minions.iter().map(|minion| minion.id.to_string()).collect())
     }
 
     fn get(&self, path: &str) -> anyhow::Result<String> {
@@ -184,6 +189,6 @@ impl HealthScenario {
     }
 }
 
-fn parse_page(response: &str) -> anyhow::Result<HostPage> {
-    Ok(serde_json::from_str::<saltern_api_types::Answer<HostPage>>(response)?.value)
+fn parse_page(response: &str) -> anyhow::Result<MinionList> {
+    Ok(serde_json::from_str::<saltern_api_types::Answer<MinionList>>(response)?.value)
 }

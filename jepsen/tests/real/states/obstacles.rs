@@ -1,4 +1,4 @@
-//! `saltern freezes` lists everything that keeps a host from running states.
+//! `saltern status` lists everything that keeps a host from running states.
 
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
@@ -43,7 +43,7 @@ async fn one_command_lists_every_obstacle_without_minions_or_a_quorum() -> anyho
     let mut scenario = ObstacleScenario { shell: Shell::of(&test_cluster)?, test_cluster };
     scenario.push_files()?;
     let nothing = ["Nothing is frozen.", "No other obstacle was found", "Not checked for 2 min"];
-    scenario.check("saltern freezes", 0, &nothing)?;
+    scenario.check("saltern status '*'", 0, &nothing)?;
 
     let jids = scenario.create_obstacles()?;
     scenario.every_obstacle_is_listed(&jids)?;
@@ -67,9 +67,9 @@ async fn a_host_on_a_staged_revision_is_listed_until_the_promotion() -> anyhow::
     let plan = scenario.run("saltern plan '*' -t 120 2>&1 | grep -oPm1 'saltern apply \\K\\S+'")?;
     scenario.run(&format!("saltern apply {} -t 120", plan.trim()))?;
 
-    scenario.shell.retry("saltern freezes | grep 'minion-1: a newer revision of files/base'")?;
+    scenario.shell.retry("saltern status | grep 'minion-1: a newer revision of files/base'")?;
     scenario.run("saltern files promote --yes")?;
-    scenario.shell.retry("lacks 'a newer revision' saltern --consistent freezes").map(drop)
+    scenario.shell.retry("lacks 'a newer revision' stops '*' --consistent").map(drop)
 }
 
 impl ObstacleScenario {
@@ -86,12 +86,10 @@ impl ObstacleScenario {
     /// the orchestration and the batch.
     fn create_obstacles(&mut self) -> anyhow::Result<[String; 3]> {
         self.run("saltern automation push automation.yaml --yes")?;
-        self.run("saltern schedule pause weekly && saltern automation pause shop/apply")?;
+        self.run("saltern automation pause weekly && saltern automation pause shop/apply")?;
 
         let plan = self.run("saltern plan '*' -t 120 2>&1 | grep -oPm1 'saltern apply \\K\\S+'")?;
-        self.run(&format!(
-            "saltern rollout start {plan} --waves 100% --window night --yes --async"
-        ))?;
+        self.run(&format!("saltern apply {plan} --waves 100% --window night --yes --async"))?;
         let rollout = self.first_id("saltern --consistent rollout list -o table")?;
         self.run(&format!("saltern rollout pause {rollout}"))?;
 
@@ -106,7 +104,7 @@ impl ObstacleScenario {
 
         self.run("salt minion-1 state.disable highstate && salt minion-1 grains.setval test True")?;
         self.run("salt minion-1 grains.setval minion_blackout True")?;
-        self.shell.retry("saltern --consistent freezes | grep 'blackout is set in the grains'")?;
+        self.shell.retry("stops '*' --consistent | grep 'blackout is set in the grains'")?;
         self.run("cp restricted.sls pillar/quiet.sls && saltern files push --pillar pillar")?;
 
         for minion in &mut self.test_cluster.cluster.fleet.minions {
@@ -115,8 +113,8 @@ impl ObstacleScenario {
 
         self.run("saltern freeze minion-1 --reason repair")?;
         self.run("saltern freeze --env base --reason audit")?;
-        let saltern = self.client("master-1/data/api.token");
-        self.shell.retry(&format!("{saltern} --consistent freezes | grep audit"))?;
+        let admin = self.client_options("master-1/data/api.token");
+        self.shell.retry(&format!("stops '*' {admin} --consistent | grep audit"))?;
         Ok([rollout, orchestration, batch])
     }
 
@@ -125,9 +123,9 @@ impl ObstacleScenario {
 
         // On a busy machine, the first rendering can exceed the time limit.
         let listed = self.shell.retry(&format!(
-            "{} freezes > $LAB/listed && lacks 'within its limits' cat $LAB/listed && cat \
+            "stops '*' {} > $LAB/listed && lacks 'within its limits' cat $LAB/listed && cat \
              $LAB/listed",
-            self.client("master-1/data/api.token")
+            self.client_options("master-1/data/api.token")
         ))?;
         for part in [
             "minion-1 is frozen by",
@@ -155,21 +153,23 @@ impl ObstacleScenario {
     }
 
     fn a_target_narrows_the_list(&self) -> anyhow::Result<()> {
-        let listed = self.check("saltern freezes minion-2", 0, &["weekly", "shop/apply"])?;
+        let listed = self.check("stops minion-2", 0, &["weekly", "shop/apply"])?;
         ensure!(!listed.contains("minion-1") && !listed.contains("nightly"), "{listed}");
 
-        let report: Value = serde_json::from_str(&self.run("saltern freezes minion-1 -o json")?)?;
+        // The minion is offline, which needs attention.
+        let status = self.shell.retry("saltern status minion-1 -o json; test $? = 1")?;
+        let report = serde_json::from_str::<Value>(&status)?["obstacles"].take();
         ensure!(report["obstacles"][0]["kind"] == "blackout", "{report}");
         ensure!(report["obstacles"][0]["minions"][0] == "minion-1", "{report}");
 
-        self.check("saltern freezes -L minion-1,minion-9", 1, &["the target lists minion-9"])?;
-        self.check("saltern freezes 'db-*'", 2, &["No minions matched"]).map(drop)
+        self.check("saltern status -L minion-1,minion-9", 2, &["the target lists minion-9"])?;
+        self.check("saltern status 'db-*'", 2, &["No minions matched"]).map(drop)
     }
 
     fn tokens_see_only_what_they_may_read(&self) -> anyhow::Result<()> {
         self.run("umask 077; saltern token create viewer --role viewer > viewer")?;
         let forbidden = "2 minions (minion-1, minion-2): the pillar, because you may not read it";
-        let line = format!("{} --consistent freezes", self.client("viewer"));
+        let line = format!("stops '*' {} --consistent", self.client_options("viewer"));
         let listed = self.check(&line, 0, &[forbidden, "is set in the grains", "weekly"])?;
         ensure!(!listed.contains("is set in the pillar"), "{listed}");
 
@@ -177,7 +177,7 @@ impl ObstacleScenario {
             "umask 077; saltern token create ci --role operator --function state.apply --target \
              minion-2 > ci",
         )?;
-        let line = format!("{} --consistent freezes", self.client("ci"));
+        let line = format!("stops '*' {} --consistent", self.client_options("ci"));
         let listed = self.check(&line, 0, &["1 minion (minion-2): schedules, rules"])?;
         for hidden in ["minion-1", "weekly", "is set in the"] {
             ensure!(!listed.contains(hidden), "{listed}");
@@ -196,10 +196,10 @@ impl ObstacleScenario {
         browser.wait_for("Unfreeze files/base?")?;
         browser.tab_to("#do")?;
         browser.press("Enter")?;
-        self.shell.retry("lacks audit saltern --consistent freezes")?;
+        self.shell.retry("lacks audit stops '*' --consistent")?;
 
-        let saltern = self.client("master-1/data/api.token");
-        self.run(&format!("{saltern} freeze --env base --reason audit")).map(drop)
+        let admin = self.client_options("master-1/data/api.token");
+        self.run(&format!("saltern {admin} freeze --env base --reason audit")).map(drop)
     }
 
     /// Repeats `line` until it prints the id of a job, and returns the first one.
@@ -208,11 +208,11 @@ impl ObstacleScenario {
         Ok(ids.lines().next().context("an id")?.to_owned())
     }
 
-    /// Returns the command that asks only the first master, with the token in the file `token`.
-    fn client(&self, token: &str) -> String {
+    /// Returns the options that select only the first master, and the token in the file `token`.
+    fn client_options(&self, token: &str) -> String {
         let ca = &self.test_cluster.cluster.ca_fingerprint;
         let server = self.address();
-        format!("saltern --server {server} --ca-fingerprint {ca} --token-file $LAB/{token}")
+        format!("--server {server} --ca-fingerprint {ca} --token-file $LAB/{token}")
     }
 
     /// Returns the URL of the first master's API.

@@ -111,8 +111,8 @@ impl PlanScenario {
         }
 
         self.push("one")?;
-        let token = self.run("saltern enrolment token 'minion-*' --uses 4")?;
-        self.run("saltern enrolment autosign '*' id <(echo minion-5) --uses 1")?;
+        let token = self.run("saltern key enrolment token 'minion-*' --uses 4")?;
+        self.run("saltern key enrolment autosign '*' id <(echo minion-5) --uses 1")?;
 
         let cluster = &mut self.test_cluster.cluster;
         for number in 0..5 {
@@ -140,8 +140,8 @@ impl PlanScenario {
 
         // All minions have converged, and the enrolment token is used up.
         self.shell.retry("cat $LAB/minion-{1..5}/reloads")?;
-        self.check_output("saltern drift '*' -t 120", 0, &["Minions: 5 unchanged."])?;
-        self.check_output("saltern enrolment list", 0, &["There are no enrolment tokens"])?;
+        self.check_output("saltern plan --drift '*' -t 120", 0, &["Minions: 5 unchanged."])?;
+        self.check_output("saltern key enrolment list", 0, &["There are no enrolment tokens"])?;
         self.check_output(
             "saltern key list -o json",
             0,
@@ -157,7 +157,7 @@ impl PlanScenario {
         self.run("echo '<i>mine' | tee minion-1/colour > minion-1/shop.conf")?;
         self.push("two")?;
         let drift = self.check_output(
-            "saltern drift '*' 2>&1",
+            "saltern plan --drift '*' 2>&1",
             1,
             &["drift: file.managed /colour", "1 with changes, 4 unchanged"],
         )?;
@@ -291,12 +291,12 @@ impl PlanScenario {
     fn an_offline_minion_gets_the_newest_deployment(&mut self) -> anyhow::Result<()> {
         self.stop(5)?;
         let first = self.check_output(
-            "saltern deploy 'minion-[45]' -t 1 2>&1",
+            "saltern apply 'minion-[45]' --queue 90d --yes -t 1 2>&1",
             3,
             &["Offline minions will apply the states"],
         )?;
         self.push("four")?;
-        self.check_output("saltern deploy 'minion-[45]' -t 1", 3, &["+four"])?;
+        self.check_output("saltern apply 'minion-[45]' --queue 90d --yes -t 1", 3, &["+four"])?;
         self.push("five")?;
         self.run(&format!(
             "saltern job why {} | grep 'superseded by a newer job'",
@@ -346,15 +346,15 @@ impl PlanScenario {
         self.run("rm minion-{1,2}/broken")?;
 
         let shown = ["owed: cmd.run", "on minion-1, minion-2", "2 with changes"];
-        self.check_output("saltern drift 'minion-[12]' owing", 1, &shown)?;
+        self.check_output("saltern plan --drift 'minion-[12]' owing", 1, &shown)?;
         self.check_web_page("drift", "owed since an earlier run changed")?;
 
-        self.check_output("saltern dismiss minion-2 --owed misspelt", 2, &[])?;
-        self.check_output("saltern dismiss minion-2 --owed restart", 0, &["/owing.conf"])?;
+        self.check_output("saltern minion dismiss minion-2 --owed misspelt", 2, &[])?;
+        self.check_output("saltern minion dismiss minion-2 --owed restart", 0, &["/owing.conf"])?;
         let plan = self.plan("'minion-[12]' owing", 0, &["1 with changes, 1 unchanged"])?;
         self.run(&format!("saltern apply {plan}"))?;
 
-        self.check_output("saltern drift 'minion-[12]' owing", 0, &["2 unchanged"])?;
+        self.check_output("saltern plan --drift 'minion-[12]' owing", 0, &["2 unchanged"])?;
         self.run("test $(cat minion-1/restarts) = restarted -a ! -e minion-2/restarts").map(drop)
     }
 
@@ -365,12 +365,12 @@ impl PlanScenario {
 
         let entry = "leftover: file /owing.conf (was in owing)\n  on minion-1, minion-2\n";
         let shown = [entry, "Leftovers on 2 minions."];
-        self.check_output("saltern drift 'minion-[12]' --leftovers", 1, &shown)?;
+        self.check_output("saltern plan --drift 'minion-[12]' --leftovers", 1, &shown)?;
         let json = "saltern plan minion-2 --leftovers -o json | tr -d ' \\n'";
         self.check_output(json, 0, &[r#""kind":"file","name":"/owing.conf""#])?;
         self.check_web_page("drift", "file /owing.conf")?;
 
-        self.run("saltern dismiss 'minion-[12]' --leftover '/owing.*'")?;
+        self.run("saltern minion dismiss 'minion-[12]' --leftover '/owing.*'")?;
         let plan = self.run("saltern plan 'minion-[12]' --leftovers")?;
         ensure!(!plan.contains("/owing.conf"), "{plan}");
         self.run("test -e minion-1/owing.conf").map(drop)
@@ -402,7 +402,7 @@ impl PlanScenario {
         let plain = self.plan("'*'", 0, &[])?;
         let with_code = self.plan("minion-4 'pillar={a: b}'", 0, &[])?;
         let seen = self.check_output(
-            &format!("{limited} apply {plain} --show"),
+            &format!("{limited} plan --show {plain}"),
             0,
             &["Minions: 1 with changes."],
         )?;
@@ -415,12 +415,12 @@ impl PlanScenario {
             &["is not allowed to pass \"pillar\""],
         )?;
         self.check_output(
-            &format!("{limited} deploy minion-4"),
+            &format!("{limited} apply minion-4 --queue 90d --yes"),
             77,
             &["is not allowed to run state.deploy"],
         )?;
         self.check_output(
-            &format!("{limited} enrolment token '*'"),
+            &format!("{limited} key enrolment token '*'"),
             77,
             &["needs the role admin"],
         )?;
@@ -432,10 +432,11 @@ impl PlanScenario {
     /// 64 is a usage error, and 66 means missing input. `plan` is the id of a stored dry run.
     fn mistakes_get_helpful_errors(&self, plan: &str) -> anyhow::Result<()> {
         for (line, code, message) in [
-            ("apply yesterday", 64, "copy it from the last line of the output of `saltern plan`"),
+            ("plan --show yesterday", 64, "expected an id of 20 digits"),
+            ("apply yesterday", 2, "No minions matched"),
             (
                 "apply 20261123000630290107",
-                1,
+                2,
                 "(plans are deleted after keep_jobs_seconds); make a new one with `saltern plan`",
             ),
             (
@@ -446,15 +447,19 @@ impl PlanScenario {
             (
                 "run '*' -b 1 state.deploy",
                 64,
-                "a deployment cannot run in batches, because offline minions would block the slots",
+                "state.deploy cannot run in batches, because offline minions would block the slots",
             ),
             ("plan '*' absent", 1, "no state ran: minion-1, minion-2"),
             (
-                "enrolment autosign '*' uuid /dev/null",
+                "key enrolment autosign '*' uuid /dev/null",
                 66,
                 "contains no grain values; write one value per line",
             ),
-            ("enrolment revoke 0000000000000000", 1, "not found; see `saltern enrolment list`"),
+            (
+                "key enrolment revoke 0000000000000000",
+                2,
+                "not found; see `saltern key enrolment list`",
+            ),
         ] {
             self.check_output(&format!("saltern {line}"), code, &[message])?;
         }
@@ -565,7 +570,7 @@ async fn apply_after_deleting_a_key(accepts_again: bool) -> anyhow::Result<()> {
 
     let named = ["minion-2", "after the plan was made", "make a new plan"];
     for line in [
-        format!("saltern rollout start {plan} --healthy-for 0s --soak 0s --yes"),
+        format!("saltern apply {plan} --waves --healthy-for 0s --soak 0s --yes"),
         format!("saltern apply {plan}"),
         format!("saltern apply {plan} -o json"),
     ] {

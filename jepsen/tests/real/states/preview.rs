@@ -1,4 +1,4 @@
-//! `saltern preview` on a swarm, compared with what `saltern plan` shows after the merge.
+//! `saltern plan --branch` on a swarm, compared with what `saltern plan` shows after the merge.
 //!
 //! The master follows one git repository with states and pillar in subdirectories, and a second
 //! one with a formula at a mountpoint. The branches exist only in clones.
@@ -22,8 +22,9 @@ const PRELUDE: &str = r#"
 set -e; umask 022; export GIT_CONFIG_NOSYSTEM=1 GIT_CONFIG_GLOBAL=/dev/null
 commit() { git add -A; git -c user.name=test -c user.email=test@example.org commit -qm change; }
 merge() { git push -q origin HEAD:master; saltern files update; }
-both() { saltern preview --states-source site.git --states-dir salt --pillar-dir pillar "$@"; }
-ci() { saltern preview --states-source site.git --token-file ../ci.token "$@"; }
+site() { saltern plan --states-source site.git --branch "$@"; }
+both() { site "$@" --states-dir salt --pillar-dir pillar; }
+ci() { site "$@" --token-file ../ci.token; }
 "#;
 
 /// A script that publishes both repositories and creates the tokens.
@@ -169,30 +170,33 @@ impl Scenario {
     fn environments_and_mounted_remotes_replace_their_own_source(&self) -> anyhow::Result<()> {
         // The formula has no such branch, and web-6 would fail without it.
         self.run("git push -q origin HEAD:refs/heads/topic; saltern files update")?;
-        for line in ["cd /; saltern preview topic", "saltern preview topic --from-cluster states"] {
+        for line in [
+            "cd /; saltern plan --branch topic",
+            "saltern plan --branch topic --from-cluster states",
+        ] {
             self.check(line, 0, &["the environment topic", "3 with changes, 3 unchanged."])?;
         }
         self.run("git push -q origin :topic; saltern files update")?;
 
         self.run("cd ../formula; sed -i s/pool/server/ init.sls; commit")?;
-        let formula = "cd ../formula; saltern preview --states-source formula.git";
+        let formula = "cd ../formula; saltern plan --states-source formula.git --branch";
         assert_eq!(self.intended_in_preview(&format!("{formula} HEAD"))?, "6");
         self.check(&format!("{formula} ."), 66, &["a remote with the mountpoint ntp"]).map(drop)
     }
 
     fn permissions_limit_the_trees_and_the_minions(&self) -> anyhow::Result<()> {
-        let states = "saltern preview HEAD --states-source site.git --token-file";
+        let states = "saltern plan --branch HEAD --states-source site.git --token-file";
         self.check(&format!("{states} ../narrow.token"), 77, &["read the files tree"])?;
         let parts = ["Minions: 1 with uncertain changes.", "only the minions that you may read"];
         let printed = self.check(&format!("{states} ../team.token"), 3, &parts)?;
         ensure!(!printed.contains("web-2"), "{printed}");
 
         // The master itself refuses a viewer's pillar, even if the command has not asked before.
-        let line = "saltern preview base --from-cluster pillar --token-file ../ci.token";
+        let line = "saltern plan --branch base --from-cluster pillar --token-file ../ci.token";
         self.check(line, 77, &["ci is not allowed to read the pillar tree"])?;
 
         self.run("sed -i s/first/swordfish/ pillar/all.sls")?;
-        let line = "saltern preview . --pillar-dir pillar --token-file ../author.token";
+        let line = "saltern plan --branch . --pillar-dir pillar --token-file ../author.token";
         let printed =
             self.check(&format!("{line} || test $? = 3"), 0, &["pillar key changed: unused"])?;
         ensure!(!printed.contains("swordfish"), "{printed}");
@@ -219,7 +223,7 @@ impl Scenario {
     fn mistakes_get_helpful_errors(&self) -> anyhow::Result<()> {
         for (line, code, message) in [
             (
-                "saltern preview HEAD",
+                "saltern plan --branch HEAD",
                 64,
                 "cannot tell which source of the environment the branch replaces",
             ),
@@ -227,15 +231,11 @@ impl Scenario {
             ("both . --exclude top.sls", 1, "removes top.sls"),
             ("ci absent", 66, "no such branch here"),
             ("ci HEAD --states-dir absent", 66, "the commit has no directory"),
-            ("ci HEAD --env absent", 1, "environment files/absent not found"),
+            ("ci HEAD --env absent", 2, "environment files/absent not found"),
             ("ci HEAD 'db-*'", 2, "the target matches no minion that you may read"),
             ("ci HEAD -L web-1,db-1", 2, "cannot preview the listed minion db-1"),
             ("ci HEAD -I port:80", 77, "pillar"),
-            (
-                "ci HEAD --exclude x",
-                64,
-                "does not apply to this branch; see `saltern preview --help`",
-            ),
+            ("ci HEAD --exclude x", 64, "does not apply to this branch; see `saltern plan --help`"),
             ("ci HEAD --markdown -o json", 64, "--markdown cannot be combined with --output"),
             ("ln -s . top; ci . --states-dir top --untracked", 66, "outside the tree"),
             ("touch salt/key; echo key > .gitignore; ci .", 66, "git does not track key"),

@@ -45,7 +45,7 @@ async fn waves_and_rollbacks_run_the_custom_state_of_their_own_revision() -> any
     let plan = shell.run(PLAN)?;
     assert_eq!(shell.run(SIGNS)?, "one one\none one");
 
-    let start = format!("saltern rollout start {plan} --waves 1,100% --approve --yes --async");
+    let start = format!("saltern apply {plan} --waves 1,100% --approve --yes --async");
     let view: Value = serde_json::from_str(&shell.run(&format!("{start} -o json"))?)?;
     let id = view["id"].as_str().context("the rollout has no id")?;
     shell.retry(&format!("saltern rollout show {id} | grep 'an operator to approve wave 2'"))?;
@@ -58,7 +58,7 @@ async fn waves_and_rollbacks_run_the_custom_state_of_their_own_revision() -> any
     assert_eq!(shell.run(SIGNS)?, "two two\ntwo two");
 
     // A rollback brings the earlier modules back.
-    let start = format!("saltern rollout start {} --waves 1,100% --yes", shell.run(PLAN)?);
+    let start = format!("saltern apply {} --waves 1,100% --yes", shell.run(PLAN)?);
     shell.check_output(&start, 1, &["was rolled back"])?;
     assert_eq!(shell.run(SIGNS)?, "two two\ntwo two");
     Ok(())

@@ -140,8 +140,12 @@ async fn check_templates(settings: &str) -> anyhow::Result<()> {
 
     shell.check_output("salt-run state.orchestrate step pillar='{word: my}'", 0, &["my-step"])?;
     shell.run("saltern automation push $LAB/rules.yaml --yes && saltern event send shop '{}'")?;
-    shell.retry("saltern job list | grep 'rule shop'")?;
-    shell.check_output("touch $LAB/tree/new; saltern preview $LAB/tree", 3, &["needs Python"])?;
+    shell.retry("saltern job list | grep -F 'test.echo' | grep -F '(shop)'")?;
+    shell.check_output(
+        "touch $LAB/tree/new; saltern plan --branch $LAB/tree",
+        3,
+        &["needs Python"],
+    )?;
 
     // A template opens no job, and a grain stays foreign on its way through a module.
     shell.run(r#"salt -t 120 '*' grains.setval note '"a, admin: true"'"#)?;
@@ -188,7 +192,11 @@ async fn a_preview_replays_the_modules_of_external_sources() -> anyhow::Result<(
     shell
         .run("echo 'added: test.nop' >> $LAB/tree/extra.sls; saltern minion label minion-1 a=b")?;
     let preview = |code: i32, part: &str| {
-        shell.check_output(&format!("rm {calls}; saltern preview $LAB/tree"), code, &[part])?;
+        shell.check_output(
+            &format!("rm {calls}; saltern plan --branch $LAB/tree"),
+            code,
+            &[part],
+        )?;
         shell.run(&format!("test ! -e {calls}"))
     };
 
@@ -234,7 +242,7 @@ async fn check_preview(settings: &str) -> anyhow::Result<()> {
     let preview = |change: &str, options: &str, code: i32, part: &str| {
         let line = format!(
             "cd $LAB; rm -rf new; mkdir new; cp -r tree pillar new; cd new; {change}; \
-             saltern preview . --states-dir tree {options}"
+             saltern plan --branch . --states-dir tree {options}"
         );
         shell.check_output(&line, code, &[part])
     };

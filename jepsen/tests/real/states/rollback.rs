@@ -62,7 +62,7 @@ async fn each_host_goes_back_to_what_it_ran_however_many_saves_came_between() ->
         lab.run("salt minion-1 state.show_top")?;
     }
 
-    let start = format!("saltern rollout start {} --waves 100% --budget 2 --yes", lab.plan()?);
+    let start = format!("saltern apply {} --waves 100% --budget 2 --yes", lab.plan()?);
     let expected =
         ["Rollback: minion-1 to files/base", "Rollback: minion-2 to files/base", "was rolled back"];
     lab.check(&start, 1, &expected)?;
@@ -79,7 +79,7 @@ async fn a_bad_version_in_the_pillar_is_taken_back_although_the_leader_is_killed
     lab.push_version("v2-broken")?;
     let plan = lab.plan()?;
     lab.run("touch minion-1/starting")?;
-    let id = lab.start_rollout(&plan, "")?;
+    let id = lab.start_rollout(&plan, "--waves")?;
 
     // The leader dies while the canary has the change and runs its health check.
     lab.shell.retry("grep -x v2-broken $LAB/minion-1/app")?;
@@ -106,12 +106,12 @@ async fn a_host_goes_back_to_what_it_ran_before_rollouts_that_were_killed() -> R
         lab.write_state(text)?;
         let id = lab.start_rollout(&lab.plan()?, &format!("--waves 1,100% --approve {option}"))?;
         lab.shell.retry(&format!("saltern rollout show {id} | grep 'needs an approval'"))?;
-        lab.run(&format!("saltern rollout kill {id} --yes"))?;
+        lab.run(&format!("saltern rollout kill {id}"))?;
         lab.shell.retry(&format!("saltern unfreeze --rollout {id} --yes"))?;
     }
 
     lab.write_state("broken")?;
-    let start = format!("saltern rollout start {} --waves 100% --budget 2 --yes", lab.plan()?);
+    let start = format!("saltern apply {} --waves 100% --budget 2 --yes", lab.plan()?);
     lab.check(&start, 1, &["was rolled back"])?;
     lab.run("grep -x good minion-1/app && grep -x good minion-2/app").map(drop)
 }
@@ -144,7 +144,7 @@ fn replace_secrets_with_a_bad_change(lab: &Lab) -> Result<()> {
 
     lab.run(&set_secrets.replace("AGE", "current"))?;
     lab.push_version("v2-broken")?;
-    let start = format!("saltern rollout start {} --yes", lab.plan()?);
+    let start = format!("saltern apply {} --waves --yes", lab.plan()?);
 
     let expected =
         ["not take back external pillar", "not take back encrypted pillar", "was rolled back"];
@@ -199,9 +199,9 @@ impl Lab {
         self.run("saltern plan '*' -t 120 2>&1 | grep -oP 'saltern apply \\K\\S+' | tail -1")
     }
 
-    /// Starts a rollout of `plan` with these `options`, and returns its id.
+    /// Starts a rollout of `plan` with `options`, which include `--waves`, and returns its id.
     fn start_rollout(&self, plan: &str, options: &str) -> Result<String> {
-        let line = format!("saltern rollout start {plan} {options} --yes --async -o json");
+        let line = format!("saltern apply {plan} {options} --yes --async -o json");
         let view: serde_json::Value = serde_json::from_str(&self.run(&line)?)?;
         Ok(view["id"].as_str().context("the rollout has an id")?.to_owned())
     }

@@ -97,10 +97,10 @@ async fn a_plan_shows_its_problems_and_a_rollout_refuses_a_faulty_state() -> any
 
         let id = output.split_whitespace().next_back().context("no plan id")?;
         let refusal = "cannot succeed on minion-1, minion-2: 'bad' (app.sls:2)";
-        scenario.check(&format!("saltern rollout start {id} --yes"), 64, &[refusal])?;
+        scenario.check(&format!("saltern apply {id} --waves --yes"), 64, &[refusal])?;
 
         scenario.check(&format!("saltern apply {id} -t 120"), 1, &[warning])?;
-        scenario.check("saltern drift '*' app -t 120 -o json 2>/dev/null", 1, &[warning])?;
+        scenario.check("saltern plan --drift '*' app -t 120 -o json 2>/dev/null", 1, &[warning])?;
         scenario.run("rm minion-1/good minion-2/good && test ! -e never")?;
     }
 
@@ -124,7 +124,7 @@ impl RolloutScenario {
     }
 
     fn nothing_starts_without_confirmation(&self, plan: &str) -> anyhow::Result<()> {
-        let start = format!("saltern rollout start {plan}");
+        let start = format!("saltern apply {plan} --waves");
         let waves = [
             "Wave 1 has 1 minion: minion-1",
             "Wave 2 has 3 minions: minion-2, minion-3, minion-4",
@@ -133,11 +133,11 @@ impl RolloutScenario {
         ];
         self.check(&format!("{start} --dry-run"), 0, &waves)?;
         self.check(&format!("{start} < /dev/null"), 64, &[waves[0], "pass --yes"])?;
-        self.check(&format!("{start} --waves 2,1 --yes"), 64, &["specify rising sizes"])?;
+        self.check(&format!("{start} 2,1 --yes"), 64, &["specify rising sizes"])?;
         self.check("saltern rollout list", 0, &["No rollouts found."])?;
 
         let unknown = "does not exist, or has minions that you may not read; run `saltern rollout";
-        self.check(&format!("saltern rollout show {plan}"), 1, &[unknown])?;
+        self.check(&format!("saltern rollout show {plan}"), 2, &[unknown])?;
         self.expect_applied("two", &[])
     }
 
@@ -171,8 +171,8 @@ impl RolloutScenario {
         // A token for one of the minions can neither see the rollout nor end it.
         let narrow = as_token("narrow", "--role operator --function 'state.*' --target minion-1")?;
         self.shell.retry(&format!("cd $LAB; {narrow} list 2>&1 | grep 'No rollouts found'"))?;
-        self.check(&format!("{narrow} show {id}"), 1, &[])?;
-        self.check(&format!("{narrow} kill {id} --yes"), 77, &[]).map(drop)
+        self.check(&format!("{narrow} show {id}"), 2, &[])?;
+        self.check(&format!("{narrow} kill {id}"), 77, &[]).map(drop)
     }
 
     fn the_web_ui_approves_the_second_wave(&self, id: &str) -> anyhow::Result<()> {
@@ -227,11 +227,11 @@ impl RolloutScenario {
         let minion = &mut self.test_cluster.cluster.fleet.minions[2];
         minion.process.take().context("minion-3 runs")?.kill();
 
-        let start = format!("saltern rollout start {plan} --timeout 5s --yes");
+        let start = format!("saltern apply {plan} --waves --offline-limit 5s --yes");
         let skipped = ["minion-2  frozen", "minion-3  absent", "0 failed (budget 1), 2 skipped"];
         self.check(&start, 3, &skipped)?;
         self.expect_applied("three", &[1, 4])?;
-        self.check("saltern freezes", 0, &["minion-2 is frozen", "disk swap"]).map(drop)
+        self.check("stops '*'", 0, &["minion-2 is frozen", "disk swap"]).map(drop)
     }
 
     /// Waits until `master` reports that the last rollout to succeed has left out `count` minions.
@@ -262,7 +262,7 @@ impl RolloutScenario {
         // The rollout keeps its minions frozen, also against the next rollout.
         self.check("saltern doctor --no-local || true", 0, &["runs off 4 minions", &unfreeze])?;
         self.wait_for_metric("saltern_rollouts_active{status=\"rolled_back\"} 1")?;
-        self.check(&format!("saltern rollout start {} --yes", self.plan("two")?), 1, &[&id])?;
+        self.check(&format!("saltern apply {} --waves --yes", self.plan("two")?), 1, &[&id])?;
         self.check(&format!("{unfreeze} < /dev/null"), 64, &["current revision to 4 minions"])?;
         self.unfreeze(&id)?;
         self.wait_for_metric("saltern_rollouts_active{status=\"rolled_back\"} 0")
@@ -284,7 +284,7 @@ impl RolloutScenario {
     }
 
     fn the_concurrency_may_exceed_the_budget(&self) -> anyhow::Result<()> {
-        let start = format!("saltern rollout start {} --concurrency 3 --yes", self.plan("three")?);
+        let start = format!("saltern apply {} --waves --batch 3 --yes", self.plan("three")?);
         let preview = ["at most 3 minions at a time", "so up to 3 minions can fail"];
         self.check(&start, 0, &preview)?;
         self.expect_applied("three", &[1, 2, 3, 4])
@@ -294,7 +294,7 @@ impl RolloutScenario {
     fn checks_must_keep_passing(&self) -> anyhow::Result<()> {
         let plan = self.plan("three")?;
         self.run("touch minion-1/doomed-three")?;
-        let id = self.start_rollout(&plan, "--healthy-for 1h --no-rollback")?;
+        let id = self.start_rollout(&plan, "--waves --healthy-for 1h --no-rollback")?;
 
         self.wait_until_shown(&id, "has stopped, because its failure budget is used up")?;
         self.expect_applied("three", &[1])?;
@@ -322,21 +322,21 @@ impl RolloutScenario {
 
     fn the_next_wave_waits_for_the_soak_time(&self) -> anyhow::Result<()> {
         let plan = self.plan("five")?;
-        let options = format!("--soak 1h --request-id {:032}", 5);
+        let options = format!("--waves --soak 1h --request-id {:032}", 5);
         let id = self.start_rollout(&plan, &options)?;
         ensure!(self.start_rollout(&plan, &options)? == id, "the retry has another rollout");
         self.wait_until_shown(&id, "Waiting for the end of the soak time")?;
         self.expect_applied("five", &[1])?;
 
         // Killing a rollout does not roll it back.
-        self.run(&format!("saltern rollout kill {id} --yes"))?;
+        self.run(&format!("saltern rollout kill {id}"))?;
         self.check(&format!("saltern rollout follow {id}"), 1, &["killed it"])?;
         self.run("grep -x five minion-1/version")?;
         self.unfreeze(&id)?;
 
         // A short soak time ends by itself. The warnings of the preview appear with --yes too.
         let plan = self.plan("six")?;
-        let start = format!("saltern rollout start {plan} --soak 1s --budget 100% --yes");
+        let start = format!("saltern apply {plan} --waves --soak 1s --budget 100% --yes");
         self.check(&start, 0, &["the budget of 4 lets all 4 minions fail"])?;
         self.expect_applied("six", &[1, 2, 3, 4])
     }
@@ -344,7 +344,7 @@ impl RolloutScenario {
     /// Publishes the state tree of `version`, and returns the id of a plan for all minions.
     fn plan(&self, version: &str) -> anyhow::Result<String> {
         self.publish(version)?;
-        self.run("saltern plan '*' -t 120 2>&1 | grep -oP 'saltern rollout start \\K.*'")
+        self.run("saltern plan '*' -t 120 2>&1 | grep -oP 'saltern apply \\K\\S+(?= --waves)'")
     }
 
     /// Publishes the state tree of `version`.
@@ -361,9 +361,9 @@ impl RolloutScenario {
         self.shell.retry(&format!("saltern files push $LAB/salt -m {version}")).map(drop)
     }
 
-    /// Starts a rollout of `plan` with these command-line `options`, and returns its id.
+    /// Starts a rollout of `plan` with `options`, which include `--waves`, and returns its id.
     fn start_rollout(&self, plan: &str, options: &str) -> anyhow::Result<String> {
-        let line = format!("saltern rollout start {plan} {options} --yes --async -o json");
+        let line = format!("saltern apply {plan} {options} --yes --async -o json");
         let view: serde_json::Value = serde_json::from_str(&self.run(&line)?)?;
         view["id"].as_str().map(str::to_owned).with_context(|| format!("no id in {view}"))
     }

@@ -54,7 +54,7 @@ async fn a_rollout_freezes_its_minions_while_it_waits_for_its_window() -> anyhow
 
     let leader = scenario.test_cluster.leader(0).await?;
     scenario.test_cluster.kill_master(leader)?;
-    scenario.shell.retry("saltern --consistent freezes")?;
+    scenario.shell.retry("stops '*' --consistent")?;
     scenario.a_minion_that_returns_does_not_catch_up(&deployment)?;
     scenario.automatic_runs_are_left_out()?;
     scenario.a_run_that_finds_the_minion_busy_is_left_out()?;
@@ -71,14 +71,16 @@ async fn a_rollout_freezes_its_minions_while_it_waits_for_its_window() -> anyhow
 
 impl FreezeScenario {
     fn the_freeze_and_the_window_are_shown(&self, rollout: &str) -> anyhow::Result<()> {
-        self.check("saltern --consistent freezes", 0, &["minion-1", "minion-2", rollout])?;
+        self.check("stops '*' --consistent", 0, &["minion-1", "minion-2", rollout])?;
         let frozen = format!("frozen for automatic runs by rollout {rollout}");
         for line in ["minion list", "minion show minion-1"] {
             self.check(&format!("saltern --consistent {line}"), 0, &[&frozen])?;
         }
 
-        self.shell.retry("saltern window list | grep \"night .* for 1m  *closed until 2\"")?;
-        self.check("saltern schedule show apply", 0, &["outside its window", "closed until 2"])?;
+        self.shell.retry(
+            "saltern automation list --kind window | grep \"night .* for 1m  *closed until 2\"",
+        )?;
+        self.check("saltern automation show apply", 0, &["outside its window", "closed until 2"])?;
 
         let fleet = &self.test_cluster.cluster.fleet;
         let metrics = format!(
@@ -97,7 +99,7 @@ impl FreezeScenario {
     }
 
     fn conflicting_requests_are_refused(&self, plan: &str, rollout: &str) -> anyhow::Result<()> {
-        let start = format!("! saltern rollout start {plan} --yes --async");
+        let start = format!("! saltern apply {plan} --waves --yes --async");
         let remedy = "; wait for that rollout to succeed or, once it has stopped, run `saltern";
         self.check(&start, 0, &["minion-1, minion-2 are frozen for automatic runs", remedy])?;
 
@@ -126,8 +128,8 @@ impl FreezeScenario {
             let jid = self.run_schedule(schedule)?;
             self.wait_until_left_out(&jid)?;
         }
-        self.check("saltern schedule history apply", 0, &["2 minions frozen"])?;
-        self.run("saltern schedule list | grep '^apply ' | grep -v fail")?;
+        self.check("saltern automation history apply", 0, &["2 minions frozen"])?;
+        self.run("saltern automation list --kind schedule | grep '^apply ' | grep -v fail")?;
 
         self.run("saltern run minion-1 -t 120 schedule.add own function=state.apply hours=1")?;
         let own = "saltern job list --scheduled -o table | grep -om1 '[0-9]\\{20\\}'";
@@ -183,24 +185,27 @@ impl FreezeScenario {
     }
 
     fn freezes_end_separately(&self, rollout: &str) -> anyhow::Result<()> {
-        self.run(&format!("saltern rollout kill {rollout} --yes"))?;
+        self.run(&format!("saltern rollout kill {rollout}"))?;
         self.run("saltern freeze '*' --reason repair && saltern unfreeze minion-2")?;
-        self.check("saltern --consistent freezes", 0, &["minion-1", "minion-2"])?;
+        self.check("stops '*' --consistent", 0, &["minion-1", "minion-2"])?;
 
         // A freeze of all runs makes the run fail on minion-1, but not its schedule.
         self.wait_until_left_out(&self.run_schedule("apply")?)?;
-        self.run("saltern --consistent schedule list | grep '^apply ' | grep -v fail")?;
+        self.run(
+            "saltern --consistent automation list --kind schedule | grep '^apply ' | grep -v fail",
+        )?;
 
         self.shell.retry(&format!("saltern unfreeze --rollout {rollout} --yes"))?;
-        let left = self.check("saltern --consistent freezes", 0, &["minion-1 is frozen by"])?;
+        let left = self.check("stops '*' --consistent", 0, &["minion-1 is frozen by"])?;
         ensure!(!left.contains(rollout), "{left}");
         self.run("saltern unfreeze minion-1").map(drop)
     }
 
     fn a_rollout_that_succeeds_releases_its_minions(&self) -> anyhow::Result<()> {
         let plan = self.plan()?;
-        let unknown = format!("! saltern rollout start {plan} --window day --yes --async");
-        self.check(&unknown, 0, &["no maintenance window is named \"day\"; see `saltern window"])?;
+        let unknown = format!("! saltern apply {plan} --waves --window day --yes --async");
+        let parts = ["no maintenance window is named \"day\"", "automation list --kind window"];
+        self.check(&unknown, 0, &parts)?;
 
         let rollout = self.start_rollout(&plan)?;
         self.shell.retry(&format!("saltern rollout show {rollout} | grep 'window night'"))?;
@@ -252,7 +257,7 @@ impl FreezeScenario {
         self.run("grep -x three minion-1.out && grep -x two minion-2.out")?;
 
         self.run("saltern key delete minion-2 --yes")?;
-        let frozen = self.check("saltern freezes", 0, &["minion-1", rollout])?;
+        let frozen = self.check("stops '*'", 0, &["minion-1", rollout])?;
         ensure!(!frozen.contains("minion-2"), "{frozen}");
 
         self.run(&format!("saltern unfreeze --rollout {rollout} --yes"))?;
@@ -280,7 +285,7 @@ impl FreezeScenario {
 
     /// Waits until the job `jid` has ended, with a return that says that it was left out.
     fn wait_until_left_out(&self, jid: &str) -> anyhow::Result<()> {
-        self.shell.retry(&format!("lacks {jid} saltern --consistent job active"))?;
+        self.shell.retry(&format!("lacks {jid} saltern --consistent job list --active"))?;
         self.shell.retry(&format!("saltern job show {jid} -o json | grep '{LEFT_OUT}'")).map(drop)
     }
 
@@ -330,15 +335,15 @@ saltern automation push automation.yaml --yes"
     /// Starts a rollout of `plan` within the window `night`, and returns its id.
     fn start_rollout(&self, plan: &str) -> anyhow::Result<String> {
         self.run(&format!(
-            "saltern rollout start {plan} --waves 100% --healthy-for 0s --soak 0s --window night \
+            "saltern apply {plan} --waves 100% --healthy-for 0s --soak 0s --window night \
              --yes --async"
         ))?;
-        self.run("saltern --consistent freezes | grep -om1 '[0-9]\\{20\\}'")
+        self.run("stops '*' --consistent | grep -om1 '[0-9]\\{20\\}'")
     }
 
     /// Runs the schedule `name` now, and returns the jid of its job.
     fn run_schedule(&self, name: &str) -> anyhow::Result<String> {
-        self.run(&format!("saltern schedule run {name} | grep -om1 '[0-9]\\{{20\\}}' | head -1"))
+        self.run(&format!("saltern automation run {name} | grep -om1 '[0-9]\\{{20\\}}' | head -1"))
     }
 
     fn check(&self, line: &str, code: i32, parts: &[&str]) -> anyhow::Result<String> {

@@ -37,7 +37,7 @@ async fn stats_shows_hosts_groups_and_rankings_within_the_scope_of_a_token() -> 
     run("run minion-1 state.single test.fail_without_changes broken")?;
     Wait::here()
         .until_ok(async || {
-            let host: HostStatistics = parse(&run("stats minion-1 --last 15m -o json")?)?;
+            let host: HostStatistics = parse(&run("stats minion-1 --since 15m -o json")?)?;
             ensure!(host.graphs.iter().any(|graph| graph.name == "cpu"), "{host:?}");
             ensure!(
                 host.marks.iter().any(|mark| mark.kind == MarkKind::FailedStateRun),
@@ -49,14 +49,14 @@ async fn stats_shows_hosts_groups_and_rankings_within_the_scope_of_a_token() -> 
 
     for (line, exit, expected) in [
         ("stats minion-1", 0, "Load average"),
-        ("stats minion-*", 0, "Average and maximum of 2 of 2 hosts"),
+        ("stats minion-*", 0, "Average and maximum of 2 of 2 minions"),
         ("stats minion-1 --series node_load15 -o table", 0, "node_load15"),
-        ("stats minion-1 --graph cpus", 1, "there is no graph"),
+        ("stats minion-1 --graph cpus", 2, "there is no graph"),
         ("stats minion-1 --until 3d", 1, "has no such samples in this period"),
         ("stats minion-* --until 3d", 1, "there are no such samples of the hosts that match"),
-        ("stats minion-9", 1, "minion minion-9 not found"),
+        ("stats minion-9", 2, "minion minion-9 not found"),
         ("stats web-*", 2, "no minion matches"),
-        ("stats --last 36d", 64, "cannot show a period of 36d"),
+        ("stats --since 36d", 64, "cannot show a period of 36d"),
     ] {
         let output = run(line)?;
         let printed = describe_output(&output);

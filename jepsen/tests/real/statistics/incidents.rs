@@ -164,13 +164,13 @@ impl Scenario {
         self.write("salt/top.sls", "base: {'*': [app]}")?;
         self.write("salt/app.sls", "app: {cmd.run: [name: 'echo good']}")?;
         self.run("saltern files push salt && salt minion-2 state.apply")?;
-        let good = self.run("saltern files environments | grep -oP 'base: revision \\K\\w+'")?;
+        let good = self.run("saltern files environments | grep -oP '^files +base +\\K\\w+'")?;
 
         self.write("salt/app.sls", "app: {cmd.run: [name: 'while [ -e LAB ]; do sleep 1; done']}")?;
         self.run("saltern files push salt")?;
         let plan = self.plan("saltern plan minion-2")?;
         let options = "--waves 100% --time-limit 10s --yes --async -o json";
-        let id = self.text_at(&format!("saltern rollout start {plan} {options}"), "/id")?;
+        let id = self.text_at(&format!("saltern apply {plan} {options}"), "/id")?;
 
         // The rollback waits for the same run, and so exceeds the time limit too.
         let runbook = self.expect(&Signals {
@@ -180,21 +180,21 @@ impl Scenario {
             first_line: &[&id, "minion-2 was still applying states at the time limit"],
         })?;
 
-        let example = "20261227051203114001";
-        let show = runbook.command("saltern rollout show 20261227051203114001")?;
-        let wave = self.text_at(&(show.replace(example, &id) + " -o json"), "/waves/0/jid")?;
+        // The runbook names the rollout by the last six digits of its id.
+        let (example, short_id) = ("979501", id.get(14..).context("an id of 20 digits")?);
+        let show = runbook.command("saltern rollout show 979501")?;
+        let wave = self.text_at(&(show.replace(example, short_id) + " -o json"), "/waves/0/jid")?;
         let kill = runbook.command("saltern job kill 20261227051203120501")?;
         self.run(&kill.replace("20261227051203120501", &wave))?;
         self.retry("lacks 'state\\.' salt minion-2 saltutil.running")?;
 
-        let roll_back = runbook.command("saltern files rollback 0c32494da63b --yes")?;
-        self.run(&roll_back.replace("0c32494da63b", &good))?;
-        let plan = runbook.command("saltern plan 'web-*'")?.replace("web-*", "minion-2");
-        let apply = runbook.command("saltern apply 20261227052041770201")?;
-        self.run(&apply.replace("20261227052041770201", &self.plan(&plan)?))?;
-
-        let unfreeze = runbook.command("saltern unfreeze --rollout 20261227051203114001 --yes")?;
-        self.run(&unfreeze.replace(example, &id))?;
+        // These commands ask, and the test has no terminal.
+        let roll_back = runbook.command("saltern files rollback 0c32494da63b")?;
+        self.run(&(roll_back.replace("0c32494da63b", &good) + " --yes"))?;
+        let apply = runbook.command("saltern apply 'web-*'")?;
+        self.run(&(apply.replace("web-*", "minion-2") + " --yes"))?;
+        let unfreeze = runbook.command("saltern unfreeze --rollout 979501")?;
+        self.run(&(unfreeze.replace(example, short_id) + " --yes"))?;
         self.expect_health(&[])
     }
 
@@ -202,7 +202,7 @@ impl Scenario {
         // The first minion keeps its slot. The batch is stalled after three slot timeouts of 15 s.
         let script = "if mkdir $LAB/turn; then while [ -e $LAB/turn ]; do sleep 1; done; \
                       else touch $LAB/next; fi";
-        let start = format!("saltern run --async -b 1 --ttl 5s '*' cmd.run \"{script}\"");
+        let start = format!("saltern run --async -b 1 --queue 5s '*' cmd.run \"{script}\"");
         let jid = self.run(&format!("{start} | {FIRST_JID}"))?;
         self.retry("test -e turn")?;
         let first = usize::from(self.run("salt minion-2 saltutil.running")?.contains(&jid));
@@ -235,7 +235,7 @@ impl Scenario {
         self.run("saltern automation push rules.yaml --yes")?;
 
         // That many failures would be enough for `SalternJobsFailed`.
-        let history = "saltern reactor history restart-shop";
+        let history = "saltern automation history restart-shop";
         let wait_for_all = |outcome: &str| {
             self.retry(&format!("[ $({history} | tee /dev/stderr | grep -c '{outcome}') = 6 ]"))
         };
@@ -251,8 +251,8 @@ impl Scenario {
 
         let events = format!("{} | grep -oE '^[0-9]+\\.[0-9]+'", runbook.command(history)?);
         self.run("touch fixed")?;
-        self.run(runbook.command("saltern reactor try restart-shop")?)?;
-        let retry = runbook.command("saltern reactor retry restart-shop 4711.0")?;
+        self.run(runbook.command("saltern automation try restart-shop")?)?;
+        let retry = runbook.command("saltern automation retry restart-shop 4711.0")?;
         for event in self.run(&events)?.lines() {
             self.run(&retry.replace("4711.0", event))?;
         }
@@ -299,7 +299,7 @@ impl Scenario {
 
         ensure!(stalled.0.contains("(returner.md)"), "the runbook does not lead to returner.md");
         let runbook = Runbook::read("ops/docs/runbook/returner.md")?;
-        let show = runbook.command("saltern returner show pgjsonb")?;
+        let show = runbook.command("saltern automation show pgjsonb")?;
         self.shell.check_output(show, 0, &["cannot connect to PostgreSQL"])?;
         postgres.restart().await?;
         self.expect_health(&[])?;

@@ -119,14 +119,14 @@ async fn write_until_stopped(
         let upto = client
             .send(ChangeSetting { name: "job_ttl_ms".into() }.body(&serde_json::json!(value)))
             .await?
-            .revision
+            .log_index
             .0;
         all.settings.push(AcknowledgedWrite { after, upto, value });
         after = upto;
 
         if with_jobs && value.is_multiple_of(4) {
             let submitted = client.send(SubmitJob.body(&ping)).await?;
-            let upto = submitted.revision.0;
+            let upto = submitted.log_index.0;
             all.jobs.push(AcknowledgedWrite { after, upto, value: submitted.value.jid });
             after = upto;
         }
@@ -146,10 +146,10 @@ pub fn shell_job(minion: &str, command: &str, ttl_ms: u64) -> SubmitJobRequest {
     }
 }
 
-/// Saves a backup to `file` with `saltern snapshot save`, checks it with `verify` and `inspect`,
+/// Saves a backup to `file` with `saltern backup save`, checks it with `verify` and `show`,
 /// and returns the log index at which it was taken.
 ///
-/// Fails if saving or verifying fails, or if `inspect` describes the backup differently from
+/// Fails if saving or verifying fails, or if `show` describes the backup differently from
 /// `save`.
 pub fn save_backup(
     test_cluster: &RealCluster,
@@ -157,12 +157,12 @@ pub fn save_backup(
     file: &Path,
 ) -> anyhow::Result<u64> {
     let file = file.display().to_string();
-    let saved = test_cluster.saltern(masters, &["snapshot", "save", &file, "-o", "json"])?;
+    let saved = test_cluster.saltern(masters, &["backup", "save", &file, "-o", "json"])?;
     ensure!(saved.status.success(), "{}", describe_output(&saved));
 
-    let verified = test_cluster.saltern(masters, &["snapshot", "verify", &file])?;
+    let verified = test_cluster.saltern(masters, &["backup", "verify", &file])?;
     ensure!(verified.status.success(), "{}", describe_output(&verified));
-    let inspected = test_cluster.saltern(masters, &["snapshot", "inspect", &file, "-o", "json"])?;
+    let inspected = test_cluster.saltern(masters, &["backup", "show", &file, "-o", "json"])?;
     ensure!(
         inspected.stdout == saved.stdout,
         "{} {}",
@@ -171,7 +171,7 @@ pub fn save_backup(
     );
 
     let facts: Value = serde_json::from_slice(&saved.stdout)?;
-    facts["revision"].as_u64().with_context(|| format!("{facts}"))
+    facts["log_index"].as_u64().with_context(|| format!("{facts}"))
 }
 
 /// Runs `saltern-master` with `arguments` and the configuration file of the given master, and

@@ -19,8 +19,15 @@ const TRIES: u32 = 480;
 ///   that tests the default can bypass this function with `command salt`.
 /// - `lacks PATTERN COMMAND…` succeeds if the command succeeds and prints no match of the extended
 ///   regular expression. `! COMMAND | grep PATTERN` would also succeed if the command failed.
+/// - `stops TARGET OPTION…` prints only what `saltern status` says about freezes and obstacles. It
+///   succeeds if a master has told that, even if the status is 1 because something is down.
 const FUNCTIONS: &str = r#"salt() { command salt -t 120 "$@"; }
-lacks() { local output; output=$("${@:2}") && ! grep -E -e "$1" <<< "$output"; }"#;
+lacks() { local output; output=$("${@:2}") && ! grep -E -e "$1" <<< "$output"; }
+stops() {
+    local output
+    output=$(saltern status "$@") || [ $? = 1 ] || return
+    grep -q '^Minions ' <<< "$output" && sed '1,/^$/d; /^$/,$d' <<< "$output"
+}"#;
 
 /// A bash environment whose commands connect to the masters of one test cluster.
 pub struct Shell {

@@ -1,4 +1,4 @@
-//! `saltern minion adopt` on a throwaway machine, whose stock minion is a service of systemd.
+//! `saltern migrate adopt` on a throwaway machine, whose stock minion is a service of systemd.
 
 use crate::fleet::{StockFleet, TIMEOUT, salt};
 use crate::machine::{Machine, master_addresses, run_in_network};
@@ -10,7 +10,7 @@ use saltern_wait::Wait;
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-const ADOPT: &str = "saltern minion adopt shop-1 --yes";
+const ADOPT: &str = "saltern migrate adopt shop-1 --yes";
 
 const STOCK: &str = "salt-minion.service";
 const NATIVE: &str = "saltern-minion.service";
@@ -158,9 +158,13 @@ async fn a_host_is_compared_adopted_and_given_back() -> anyhow::Result<()> {
     with_host("a_host_is_compared_adopted_and_given_back", Release::V3006, async |host| {
         let Host { machine, fleet } = host;
         fleet.shell.run("saltern minion label shop-1 tier=gold")?;
-        fleet.shell.check_output("saltern minion adopt shop-1 < /dev/null", 64, &["pass --yes"])?;
         fleet.shell.check_output(
-            "saltern minion adopt 'x*'",
+            "saltern migrate adopt shop-1 < /dev/null",
+            64,
+            &["pass --yes"],
+        )?;
+        fleet.shell.check_output(
+            "saltern migrate adopt 'x*'",
             2,
             &["no accepted minion matches"],
         )?;
@@ -185,7 +189,7 @@ async fn a_host_is_compared_adopted_and_given_back() -> anyhow::Result<()> {
             0,
             &["shop-1: adopted", "/srv/legacy"],
         )?;
-        for line in [format!("apply {plan} -t 120"), format!("rollout start {plan} --yes")] {
+        for line in [format!("apply {plan} -t 120"), format!("apply {plan} --waves --yes")] {
             fleet.shell.check_output(
                 &format!("! saltern {line}"),
                 0,

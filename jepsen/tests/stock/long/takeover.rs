@@ -70,7 +70,9 @@ async fn a_live_fleet_is_taken_over_untouched_and_can_go_back() -> anyhow::Resul
     // A configuration that lacks a master would stay on the minions after that master is back.
     site.fleet.real.cluster.fleet.masters[2].process = None;
     let refusal = "master-3 is unreachable, so its port for stock minions is unknown";
-    site.fleet.shell.retry(&format!("saltern gateway minion-config 2>&1 | grep '{refusal}'"))?;
+    site.fleet
+        .shell
+        .retry(&format!("saltern cluster gateway minion-config 2>&1 | grep '{refusal}'"))?;
     Ok(())
 }
 
@@ -115,14 +117,16 @@ impl Site {
 
     /// Gives the cluster the trees and the keys, while the Salt master still has the ports.
     fn prepare_cluster(&self) -> anyhow::Result<()> {
-        self.show("saltern import $LAB/salt-master --role master --output-dir $LAB/imported")?;
+        self.show(
+            "saltern migrate import $LAB/salt-master --role master --output-dir $LAB/imported",
+        )?;
         self.fleet.shell.retry("saltern files push $LAB/states")?;
         self.fleet.shell.retry("saltern files push --pillar $LAB/pillar")?;
-        self.show("saltern import $LAB/salt-master --role keys --dry-run")?;
-        self.show("saltern import $LAB/salt-master --role keys")?;
+        self.show("saltern migrate import $LAB/salt-master --role keys --dry-run")?;
+        self.show("saltern migrate import $LAB/salt-master --role keys")?;
 
-        self.fleet.shell.retry("saltern gateway status | grep 'master-1 .*in use'")?;
-        let status = self.show("saltern gateway status")?;
+        self.fleet.shell.retry("saltern cluster gateway status | grep 'master-1 .*in use'")?;
+        let status = self.show("saltern cluster gateway status")?;
         let fingers = self.run_in_salt("key.finger_master")?;
         let finger = fingers["web-3006"].as_str().context("a fingerprint")?;
         ensure!(status.contains(&format!("master_finger: {finger}\n")), "{fingers}");
@@ -135,7 +139,7 @@ impl Site {
         for minion in &self.minions {
             self.fleet.wait_for_presence(&minion.id, Presence::Connected).await?;
         }
-        let status = self.show("saltern gateway status")?;
+        let status = self.show("saltern cluster gateway status")?;
         ensure!(status.contains("3 of 3 connected, 0 pending"));
 
         let returns = self.fleet.shell.run("salt --static --out=json '*' state.apply")?;
@@ -151,15 +155,17 @@ impl Site {
         processes.masters[0].process = None;
         processes.start_master(0)?;
 
-        self.fleet.shell.retry("saltern gateway status | grep 'master-1 .* off'")?;
-        self.fleet.shell.retry("saltern gateway status | grep '0 of 3 connected'")?;
+        self.fleet.shell.retry("saltern cluster gateway status | grep 'master-1 .* off'")?;
+        self.fleet.shell.retry("saltern cluster gateway status | grep '0 of 3 connected'")?;
         Ok(())
     }
 
     /// Restarts the minions with the recommended configuration, and one of them in failover mode.
     fn install_drop_ins(&mut self) -> anyhow::Result<()> {
         for (minion, flag) in self.minions.iter().zip(["", "--failover", ""]) {
-            self.show(&format!("saltern gateway minion-config {flag} | tee $LAB/saltern.conf"))?;
+            self.show(&format!(
+                "saltern cluster gateway minion-config {flag} | tee $LAB/saltern.conf"
+            ))?;
             let mut copy = self.salt_master.command("salt-cp");
             copy.args(["-t", "120", &minion.id]).arg(self.fleet.dir().join("saltern.conf"));
             let output = copy.arg(minion.dir.join(DROP_IN)).output()?;

@@ -1,4 +1,4 @@
-//! Reads salt-cloud's providers and profiles, for a cloud minion and for `saltern import`.
+//! Reads salt-cloud's providers and profiles, for a cloud minion and for `saltern migrate import`.
 //!
 //! This module knows the files and `extends`, but not the keys of any driver. The files hold
 //! credentials, so no error quotes their text, and no type has `Debug`.

@@ -1,4 +1,4 @@
-//! Decides which findings of a conversion count against the hosts in `saltern assess`.
+//! Decides which findings of a conversion count against the hosts in `saltern migrate assess`.
 //!
 //! An unsupported key counts against every host if it affects states or pillar, because rendering
 //! the tree may not reveal the difference. All other findings are reported for the installation.

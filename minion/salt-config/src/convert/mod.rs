@@ -186,7 +186,7 @@ impl Finding {
         self.class == Class::Unsupported && !APART_FROM_RUNS.contains(&key)
     }
 
-    /// Converts this finding to a finding of `saltern assess` with the given `kind`.
+    /// Converts this finding to a finding of `saltern migrate assess` with the given `kind`.
     pub fn in_assessment(&self, kind: FindingKind) -> migration::Finding {
         let file = self.file.clone().unwrap_or_default().display().to_string();
         migration::Finding { kind, file, line: self.line.unwrap_or(1), message: self.to_string() }

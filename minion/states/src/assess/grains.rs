@@ -20,22 +20,10 @@ use saltern_wire::migration::FindingKind::{Differs, Mismatch, Refused};
 use saltern_wire::{Map, MinionId, Value};
 use std::collections::BTreeMap;
 
-/// The values of `os_family` for which there is no minion. Alpine has musl instead of glibc.
-const UNSUPPORTED_FAMILIES: [&str; 8] =
-    ["AIX", "Alpine", "FreeBSD", "MacOS", "NetBSD", "OpenBSD", "Solaris", "Windows"];
-
-/// The first `osmajorrelease` of each `os` whose glibc is new enough, as in
-/// `ops/docs/reference/supported-systems.md`.
-const FIRST_SUPPORTED_RELEASES: [(&str, u64); 8] = [
-    ("AlmaLinux", 9),
-    ("Amazon", 2023),
-    ("CentOS", 9),
-    ("CentOS Stream", 9),
-    ("Debian", 12),
-    ("RedHat", 9),
-    ("Rocky", 9),
-    ("Ubuntu", 22),
-];
+/// The values of `os_family` for which there is no minion. The minion is static, so it runs on
+/// every Linux, whatever its C library.
+const UNSUPPORTED_FAMILIES: [&str; 7] =
+    ["AIX", "FreeBSD", "MacOS", "NetBSD", "OpenBSD", "Solaris", "Windows"];
 
 /// The output of both trees for one minion, by the tree, environment, file and line that produced
 /// it.
@@ -122,14 +110,7 @@ fn unsupported_system(grains: &Map) -> Option<String> {
     {
         return Some(family);
     }
-    if let Some(kernel) = grain("kernel").filter(|kernel| kernel != "Linux") {
-        return Some(kernel);
-    }
-
-    let os = grain("os")?;
-    let release: u64 = grain("osmajorrelease")?.parse().ok()?;
-    let (_, first) = FIRST_SUPPORTED_RELEASES.iter().find(|(name, _)| *name == os)?;
-    (release < *first).then(|| format!("{os} {release}, whose glibc is too old"))
+    grain("kernel").filter(|kernel| kernel != "Linux")
 }
 
 /// Reports each grain whose value in Salt gives another output than its value in Saltern.

@@ -286,7 +286,7 @@ impl<'a> RenderPass<'a> {
         for SlsSelection { environment, location, .. } in elsewhere {
             let message = format!(
                 "the environment '{environment}' was not checked; pass --salt-config to assess all \
-                 environments, or --saltenv with this one's directories"
+                 environments, or --env with this one's directories"
             );
             self.findings.add(Unknown, STATE_TREE, &location, message);
         }

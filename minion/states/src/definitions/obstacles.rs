@@ -1,4 +1,5 @@
-//! Finds the schedules and beacons of a tree that would not run, mainly for `saltern assess`.
+//! Finds the schedules and beacons of a tree that would not run, mainly for
+//! `saltern migrate assess`.
 
 use super::schedule_functions::build;
 use super::sources::{Kind, Sources};

@@ -79,8 +79,8 @@ pub fn assess(
 ) -> Result<Assessment, FunctionError> {
     let AssessmentRequest { minions, installation, has_masters, against_salt, .. } = request;
 
-    // If only directories were given, assume masters with the settings that `saltern import` would
-    // give them.
+    // If only directories were given, assume masters with the settings that
+    // `saltern migrate import` would give them.
     let is_whole = installation.is_some();
     let mut served =
         installation.unwrap_or_else(|| ServedTrees { host_access: true, ..ServedTrees::default() });

@@ -291,7 +291,7 @@ impl Engine {
 
         if is_exhausted {
             return Err(failed(format!(
-                "the last {INTERRUPTIONS_MAX} runs were interrupted during this owed reaction, so \
+                "the last {INTERRUPTIONS_MAX} runs were interrupted during this owed state, so \
                  it was not started again; perform it by hand if necessary"
             )));
         }
@@ -681,7 +681,7 @@ fn update(data_dir: &Path, edit: impl FnOnce(&mut Vec<Entry>)) -> io::Result<()>
 /// Returns the message for an `error` in reading or writing the record.
 fn record_error(data_dir: &Path, error: &io::Error) -> String {
     format!(
-        "cannot use the record of owed reactions, {}: {error}; check that the disk has space, or \
+        "cannot use the record of owed states, {}: {error}; check that the disk has space, or \
          remove the file if it is damaged",
         data_dir.join(FILE).display()
     )

@@ -132,7 +132,7 @@ impl<'a> Rendering<'a> {
         let engine = self.engine;
         engine.run_context.collect_mistakes(&self.renderer);
 
-        // `saltern state test` makes several runs with one engine, so forget the earlier faults.
+        // `saltern files test` makes several runs with one engine, so forget the earlier faults.
         engine.faults.take();
         let RunProblems { mut errors, warnings, doubtful } = engine.validate(low)?;
         errors.extend(self.check_reboots(low));

@@ -13,7 +13,7 @@
 //! The first two rules also apply to functions that run no states, so [`super::run`] checks them
 //! before the engine exists. In shadow mode, that check is the stricter one.
 //!
-//! `saltern freezes` tells operators which rules apply to a host. Add a new rule to its list too,
+//! `saltern status` tells operators which rules apply to a host. Add a new rule to its list too,
 //! in `cluster/api/src/routes/obstacles/listing.rs`.
 
 use super::controls::blackout_message;

@@ -1,5 +1,5 @@
 //! Records what the templates of a highstate learn from this host, and passes it to the agent for
-//! `saltern preview`.
+//! `saltern plan --branch`.
 //!
 //! An answer is left out if it is sensitive, or if it may be wrong for another revision of the tree
 //! or the pillar. That is always safe, because a preview that misses an answer lists the host as

@@ -384,7 +384,7 @@ crash: {cmd.run: [{name: 'echo >>TMP/log; kill -9 $PPID'}, {onchanges: [TMP/conf
         assert_eq!(output.status.code(), None);
     }
 
-    sandbox.assert_fails("state.apply a", 2, &["runs were interrupted during this owed reaction"]);
+    sandbox.assert_fails("state.apply a", 2, &["runs were interrupted during this owed state"]);
     assert_eq!(sandbox.read("log").lines().count(), 4);
 }
 
@@ -423,7 +423,7 @@ fn a_change_is_not_made_if_its_reaction_cannot_be_recorded() {
     sandbox.write("salt/conf", "new");
     sandbox.write("data/states.owed", "damaged");
 
-    sandbox.assert_fails("state.apply a", 2, &["cannot use the record of owed reactions"]);
+    sandbox.assert_fails("state.apply a", 2, &["cannot use the record of owed states"]);
     sandbox.assert_fails("state.list_owed", 1, &["remove the file if it is damaged"]);
 
     assert_eq!(sandbox.read("root/conf"), "old");

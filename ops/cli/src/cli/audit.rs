@@ -1,20 +1,20 @@
 //! The command `saltern audit`, which shows the audit log or an export of it, or verifies its hash
 //! chain.
 
+use super::lookup::{TimeBound, parse_time};
 use super::{CliError, Session};
 use crate::output::table::Table;
-use crate::output::{Printable, document, nested};
+use crate::output::{List, Printable, document, nested};
 use saltern_api_types::endpoints::{Endpoint, ListAudit, ShowClusterStatus};
 use saltern_api_types::query::AuditQuery;
-use saltern_api_types::{AuditPage, ClusterStatus};
-use saltern_model::audit::{AuditEntry, AuditHead, ChainError, ChainVerifier};
+use saltern_api_types::{ApiError, ApiErrorCode, AuditPage, ClusterStatus};
+use saltern_client::ClientError;
+use saltern_model::audit::{AuditEntry, AuditHead, ChainError, ChainVerifier, DONE};
 use saltern_wire::cast;
-use saltern_wire::{Decoder, Map, MasterId, Value};
+use saltern_wire::{Decoder, MasterId, Value};
 use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::json;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 /// The number of entries requested per page when verifying the audit log.
 const VERIFY_PAGE_SIZE: usize = 1000;
@@ -40,19 +40,19 @@ pub struct AuditArguments {
     /// removed
     #[arg(long, value_name = "MASTER")]
     via: Option<String>,
-    /// Show only entries newer than this duration, for example 2d
-    #[arg(long, value_name = "DURATION", value_parser = super::duration::parse)]
-    since: Option<Duration>,
+    /// Show only entries since this time, such as 2d (ago), 2026-11-23 or '2026-11-23 18:00'
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    since: Option<TimeBound>,
     /// The maximum number of entries to show, newest first
     #[arg(
         long,
         value_name = "N",
-        default_value = "100",
+        default_value = "50",
         value_parser = clap::value_parser!(u64).range(1..=1_000_000)
     )]
     limit: u64,
     /// Show only entries with a lower number than this; use it to get the next page
-    #[arg(long, value_name = "NUMBER")]
+    #[arg(long, value_name = "ID")]
     before: Option<u64>,
     /// Read the entire audit log, oldest first, and check that no entry was changed or removed
     #[arg(long, conflicts_with_all = ["actor", "action", "refused", "via", "since", "before"])]
@@ -92,30 +92,35 @@ pub async fn run(arguments: AuditArguments, session: &mut Session) -> Result<u8,
         actor: arguments.actor,
         action: arguments.action,
         via: via.map(|master| master.0),
-        within_ms: arguments.since.map(cast::millis),
+        since: arguments.since.and_then(TimeBound::at),
+        within_ms: arguments.since.and_then(TimeBound::ago_ms),
         refused: arguments.refused,
         ..AuditQuery::default()
     };
-    let entries = fetch_entries(filters, arguments.limit, session).await?;
-    session.screen.show_list(&Entries(entries), "No audit entries found.")?;
+    let (entries, next) = fetch_entries(filters, arguments.limit, session).await?;
+    session.screen.show_list(&entry_list(&entries), "No audit entries found.")?;
+    if let Some(next) = next {
+        session.screen.note(&format!("To list older entries, add --before {next}"))?;
+    }
     Ok(0)
 }
 
-/// Prints the audit entries for requests that `master` received no longer than `since` ago, such as
+/// Prints the audit entries for requests that `master` has received `since` a time, such as
 /// changes to masters, tokens, minion keys and settings. Entries about jobs are left out.
 pub(super) async fn show_via(
     master: MasterId,
-    since: Duration,
+    since: TimeBound,
     session: &mut Session,
 ) -> Result<(), CliError> {
     let filters = AuditQuery {
         via: Some(master.0),
-        within_ms: Some(cast::millis(since)),
+        since: since.at(),
+        within_ms: since.ago_ms(),
         ..AuditQuery::default()
     };
-    let mut entries = fetch_entries(filters, u64::MAX, session).await?;
+    let (mut entries, _) = fetch_entries(filters, u64::MAX, session).await?;
     entries.retain(|entry| !entry.action.starts_with("job."));
-    Ok(session.screen.show(&Entries(entries))?)
+    Ok(session.screen.show_list(&entry_list(&entries), "No audit entries found.")?)
 }
 
 /// Resolves `master`, which is a master's number or name, to its id. Fails if no current member has
@@ -127,22 +132,24 @@ async fn resolve_master_id(master: &str, session: &mut Session) -> Result<Master
 
     let answer = session.client.send(ShowClusterStatus).await?;
     let status: ClusterStatus = session.unwrap_response(answer)?;
-    status.members.iter().find(|member| member.name == master).map(|member| member.id).ok_or_else(
-        || {
-            CliError::Usage(format!(
-                "master {master:?} not found; if it has been removed, pass its number instead, \
-                 which `saltern audit --action cluster.members` shows"
-            ))
-        },
-    )
+    let Some(member) = status.members.iter().find(|member| member.name == master) else {
+        let message = format!(
+            "master {master:?} not found; if it has been removed, pass its number instead, which \
+             `saltern audit --action cluster.members` shows"
+        );
+        let failure = ApiError::new(ApiErrorCode::NotFound, message);
+        return Err(ClientError::Refused { failure }.into());
+    };
+    Ok(member.id)
 }
 
-/// Fetches up to `limit` audit entries that match `query`, newest first.
+/// Fetches up to `limit` audit entries that match `query`, newest first. Also returns the value of
+/// `before` for the next page, or `None` after the last one.
 async fn fetch_entries(
     mut query: AuditQuery,
     limit: u64,
     session: &mut Session,
-) -> Result<Vec<AuditEntry>, CliError> {
+) -> Result<(Vec<AuditEntry>, Option<u64>), CliError> {
     let mut entries: Vec<AuditEntry> = Vec::new();
     loop {
         let page_size = limit.saturating_sub(entries.len() as u64).min(1000);
@@ -153,7 +160,7 @@ async fn fetch_entries(
         entries.extend(page.entries);
         query.before = page.next;
         if query.before.is_none() || entries.len() as u64 >= limit {
-            return Ok(entries);
+            return Ok((entries, query.before));
         }
     }
 }
@@ -218,7 +225,7 @@ async fn show_export(file: &Path, session: &mut Session) -> Result<u8, CliError>
     // The chain has no key, so it proves nothing unless its end is also in the cluster's log.
     let last = exported.last().map_or(0, |entry| entry.number);
     let query = AuditQuery { before: Some(last.saturating_add(1)), ..AuditQuery::default() };
-    let in_cluster = fetch_entries(query, 1, session).await?;
+    let (in_cluster, _) = fetch_entries(query, 1, session).await?;
     if let Err(error) = verify_export(&exported, in_cluster.first()) {
         session.screen.error(&format!("{}: {error}", file.display()))?;
         return Ok(EXIT_BROKEN);
@@ -236,7 +243,7 @@ async fn show_export(file: &Path, session: &mut Session) -> Result<u8, CliError>
 
     entries.dedup();
     entries.reverse();
-    session.screen.show(&Entries(entries))?;
+    session.screen.show(&entry_list(&entries))?;
     Ok(0)
 }
 
@@ -304,54 +311,24 @@ enum ExportError {
     NotInCluster(u64),
 }
 
-/// A list of audit entries, for printing.
-struct Entries(Vec<AuditEntry>);
-
-impl Printable for Entries {
-    fn document(&self) -> Value {
-        document(&self.0)
+/// Builds the list of `entries`. No entry is left out, because any of them may be the one that an
+/// investigation looks for.
+fn entry_list(entries: &[AuditEntry]) -> List {
+    let mut table = Table::new(&["NUMBER", "TIME", "ACTOR", "ROLE", "ACTION", "TARGET", "OUTCOME"])
+        .with_wide_column("TARGET");
+    for AuditEntry { number, time, actor, role, action, target, outcome, .. } in entries {
+        let cells = [
+            number.to_string(),
+            time.to_the_second(),
+            actor.clone(),
+            role.to_string(),
+            action.clone(),
+            target.clone(),
+            outcome.clone(),
+        ];
+        table.row_with_verdict(cells, outcome.as_str() != DONE);
     }
-
-    fn lines(&self) -> Vec<Value> {
-        self.0.iter().map(document).collect()
-    }
-
-    fn nested(&self) -> String {
-        let shown = |entry: &AuditEntry| {
-            let fields = json!({
-                "time": entry.time.to_string(),
-                "actor": entry.actor,
-                "role": entry.role,
-                "action": entry.action,
-                "target": entry.target,
-                "outcome": entry.outcome,
-            });
-            (entry.number.to_string(), fields)
-        };
-
-        let by_number: Map = self.0.iter().map(shown).collect();
-        nested::text(&Value::Object(by_number), nested::SALT)
-    }
-
-    fn table(&self) -> Table {
-        let mut table =
-            Table::new(&["NUMBER", "TIME", "ACTOR", "ROLE", "ACTION", "TARGET", "OUTCOME"]);
-        for AuditEntry { number, time, actor, role, action, target, outcome, .. } in &self.0 {
-            let number = number.to_string();
-            let role = role.to_string();
-            table.row([
-                number,
-                time.to_string(),
-                actor.clone(),
-                role,
-                action.clone(),
-                target.clone(),
-                outcome.clone(),
-            ]);
-        }
-
-        table
-    }
+    List::page(entries, table)
 }
 
 /// The result of verifying the audit log. Store the hash outside the cluster to detect any later
@@ -370,12 +347,12 @@ impl Printable for Verdict {
         document(self)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         nested::text(&self.document(), nested::SALT)
     }
 
     fn table(&self) -> Table {
-        let mut table = Table::new(&["WHOLE", "ENTRIES", "FIRST", "LAST", "HASH"]);
+        let mut table = Table::new(&["INTACT", "ENTRIES", "FIRST", "LAST", "HASH"]);
         let AuditHead { first, last, hash } = self.head;
         table.row([
             self.intact.to_string(),

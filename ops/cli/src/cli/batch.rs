@@ -66,12 +66,12 @@ impl Printable for BatchProgressPage {
         json!({ "jid": self.jid, "batch": document(&self.batch) })
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         format!("{}: {}\n", self.jid, progress_line(&self.batch))
     }
 
     fn table(&self) -> Table {
-        let mut table = Table::new(&["JID", "BATCH", "SLOTS", "RUNNING", "HELD", "PAUSED"]);
+        let mut table = Table::new(&["ID", "BATCH", "SLOTS", "RUNNING", "QUEUED", "PAUSED"]);
         let BatchView { policy, slots, running, held, status, .. } = &self.batch;
         table.row([
             self.jid.to_string(),

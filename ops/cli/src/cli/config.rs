@@ -1,10 +1,11 @@
 //! The commands `saltern config get` and `saltern config set`, for the settings that are replicated
 //! to all masters.
 
-use super::{CliError, EXIT_USAGE, Session};
+use super::{CliError, EXIT_NO_MATCH, Session};
+use crate::output::Printable;
 use crate::output::table::Table;
-use crate::output::{Printable, nested};
 use saltern_api_types::endpoints::{ChangeSetting, Endpoint, ListSettings};
+use saltern_api_types::wording::field_text;
 use saltern_wire::value::from_word;
 use saltern_wire::{Map, Value};
 
@@ -28,6 +29,13 @@ pub enum ConfigCommand {
     },
 }
 
+impl ConfigCommand {
+    /// Returns whether the command only reads, and exits by itself.
+    pub fn is_read_only(&self) -> bool {
+        matches!(self, Self::Get { .. })
+    }
+}
+
 /// Runs a `saltern config` subcommand and returns the exit code.
 ///
 /// Fails if the value cannot be parsed, if the request fails, or if the output cannot be written.
@@ -49,7 +57,7 @@ pub async fn run(command: ConfigCommand, session: &mut Session) -> Result<u8, Cl
                         session.screen.error(&format!(
                             "unknown cluster setting {name:?}; the settings are {known}"
                         ))?;
-                        return Ok(EXIT_USAGE);
+                        return Ok(EXIT_NO_MATCH);
                     }
                 },
             }
@@ -74,14 +82,10 @@ impl Printable for SettingsPage {
         Value::Object(self.0.clone())
     }
 
-    fn nested(&self) -> String {
-        nested::text(&self.document(), nested::SALT)
-    }
-
     fn table(&self) -> Table {
         let mut table = Table::new(&["NAME", "VALUE"]);
         for (name, value) in &self.0 {
-            table.row([name.clone(), value.to_string()]);
+            table.row([name.clone(), field_text(value)]);
         }
         table
     }

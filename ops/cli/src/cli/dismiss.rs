@@ -1,5 +1,5 @@
-//! `saltern dismiss`: makes minions forget an owed reaction or a leftover that `saltern plan` and
-//! `saltern drift` report. It runs one job, and changes nothing else on the hosts.
+//! `saltern minion dismiss`: makes minions forget an owed state or a leftover that `saltern plan`
+//! reports. It runs one job, and changes nothing else on the hosts.
 
 use super::run::{self, RunArguments};
 use super::tally::Tally;
@@ -7,14 +7,14 @@ use super::target::TargetOptions;
 use super::{CliError, Session};
 use serde_json::json;
 
-/// The arguments of `saltern dismiss`.
+/// The arguments of `saltern minion dismiss`.
 #[derive(Debug, clap::Args)]
 #[command(
     group = clap::ArgGroup::new("subject").required(true).args(["owed", "leftover"]),
     after_help = "\
 Examples:
-  saltern dismiss web-1 --owed nginx
-  saltern dismiss 'web-*' --leftover /etc/cron.d/backup --leftover telnet
+  saltern minion dismiss web-1 --owed nginx
+  saltern minion dismiss 'web-*' --leftover /etc/cron.d/backup --leftover telnet
 
 The command exits with 2 if no minion has anything that matches. The other exit codes are those of
 `saltern run`."
@@ -24,7 +24,7 @@ pub struct DismissArguments {
     /// expression
     #[arg(value_name = "TARGET")]
     expression: String,
-    /// Forget the reaction that a state owes. The value is a glob of the state's ID or name, and
+    /// Forget that this state is owed. The value is a glob of the state's ID or name, and
     /// the option can be repeated
     #[arg(long, value_name = "STATE")]
     owed: Vec<String>,
@@ -36,8 +36,8 @@ pub struct DismissArguments {
     target: TargetOptions,
 }
 
-/// Runs `saltern dismiss`, and prints what each minion has dismissed. Returns the exit code of
-/// `saltern run`, and fails as that command does.
+/// Runs `saltern minion dismiss`, and prints what each minion has dismissed. Returns the exit code
+/// of `saltern run`, and fails as that command does.
 pub async fn run(arguments: DismissArguments, session: &mut Session) -> Result<u8, CliError> {
     let DismissArguments { expression, owed, leftover, target } = arguments;
     let (function, argument) = if owed.is_empty() {

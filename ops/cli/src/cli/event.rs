@@ -1,7 +1,7 @@
-//! The subcommands of `saltern event`. `watch` prints the cluster's events as they happen.
+//! The subcommands of `saltern event`. `follow` prints the cluster's events as they happen.
 
 use super::event_feed::EventFeed;
-use super::{CliError, Session, event_history};
+use super::{CliError, Session, event_history, webhook};
 use crate::output::style::{self, KEY};
 use crate::output::{Format, document, json as json_format, ndjson, yaml};
 use crate::termination::termination_signal;
@@ -17,9 +17,9 @@ pub enum EventCommand {
     /// List past events, oldest first
     ///
     /// Without --after or --since, this lists the newest events.
-    #[command(after_help = "Example:\n  saltern event list --tag 'salt/job/*/ret/*' -o table")]
+    #[command(after_help = "Example:\n  saltern event list --tag 'salt/job/*/ret/*' --since 2h")]
     List(event_history::ListArguments),
-    /// Show which reactor rules ran for an event, and why the others did not
+    /// Show which rules ran for an event, and why the others did not
     #[command(after_help = "Example:\n  saltern event why 4711.0")]
     Why {
         /// The id of the event, as `saltern event list` shows it
@@ -27,13 +27,13 @@ pub enum EventCommand {
     },
     /// Print the cluster's events as they happen, until you press Ctrl-C
     #[command(
-        after_help = "Examples:\n  saltern event watch --tag 'salt/job/*/ret/*' -o ndjson\n  \
-                            saltern event watch --from 4711.0"
+        after_help = "Examples:\n  saltern event follow --tag 'salt/job/*/ret/*' -o ndjson\n  \
+                            saltern event follow --after 4711.0"
     )]
-    Watch {
+    Follow {
         /// Start after the event with this id, for example 4711.0
         #[arg(long, value_name = "ID")]
-        from: Option<String>,
+        after: Option<String>,
         /// Print only events whose tag matches this glob
         #[arg(long, value_name = "GLOB", default_value = "*")]
         tag: String,
@@ -41,29 +41,43 @@ pub enum EventCommand {
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
         count: Option<u64>,
     },
+    /// Manage the webhooks that turn HTTP requests into events
+    #[command(subcommand)]
+    Webhook(webhook::WebhookCommand),
 }
 
-/// Runs a `saltern event` subcommand and returns the exit code. `watch` runs until a signal arrives
-/// or `--count` events are printed.
+impl EventCommand {
+    /// Returns whether the command only reads, and exits by itself.
+    pub fn is_read_only(&self) -> bool {
+        matches!(
+            self,
+            Self::List(_) | Self::Why { .. } | Self::Webhook(webhook::WebhookCommand::List)
+        )
+    }
+}
+
+/// Runs a `saltern event` subcommand and returns the exit code. `follow` runs until a signal
+/// arrives or `--count` events are printed.
 ///
 /// Fails if the masters refuse the stream or if the output cannot be written.
 pub async fn run(command: EventCommand, session: &mut Session) -> Result<u8, CliError> {
-    let (from, tag, count) = match command {
+    let (after, tag, count) = match command {
         EventCommand::Send(arguments) => return event_history::send(arguments, session).await,
         EventCommand::List(arguments) => return event_history::list(arguments, session).await,
         EventCommand::Why { id } => return super::automation::explain_event(id, session).await,
-        EventCommand::Watch { from, tag, count } => (from, tag, count),
+        EventCommand::Webhook(command) => return webhook::run(command, session).await,
+        EventCommand::Follow { after, tag, count } => (after, tag, count),
     };
 
     let mut interrupt = termination_signal();
     tokio::select! {
-        end = watch(EventFeed::new(from), Glob::new(&tag), count, session) => end,
+        end = follow(EventFeed::new(after), Glob::new(&tag), count, session) => end,
         _ = &mut interrupt => Ok(0),
     }
 }
 
 /// Prints the events whose tag matches `tag`, until `count` of them are printed.
-async fn watch(
+async fn follow(
     mut feed: EventFeed,
     tag: Glob,
     count: Option<u64>,
@@ -85,7 +99,7 @@ async fn watch(
 /// `salt-run state.event` does.
 fn format_event(event: &Event, format: Format) -> String {
     match format {
-        Format::Nested | Format::Table => {
+        Format::Text | Format::Table => {
             format!(
                 "{}\t{}\n",
                 style::paint(KEY, &style::sanitize(&event.tag)),
@@ -112,7 +126,7 @@ mod tests {
             LogicalTime::from_unix_micros(1_795_392_390_290_718),
         );
 
-        let shown = style::strip_colors(&format_event(&event, Format::Nested));
+        let shown = style::strip_colors(&format_event(&event, Format::Text));
 
         let expect = "salt/job/20261123000630290128/new\t{\"jid\":\"20261123000630290128\",\"\
                       _stamp\":\"2026-11-23T00:06:30.290718+00:00\"}\n";

@@ -1,4 +1,4 @@
-//! The cluster's event stream for `saltern event watch` and `salt-run state.event`.
+//! The cluster's event stream for `saltern event follow` and `salt-run state.event`.
 //!
 //! If the stream breaks, it is resumed at the next master, after the last event received. Events
 //! that come from the Raft log have the same order on all masters, so each is returned only once.

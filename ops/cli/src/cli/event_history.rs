@@ -1,17 +1,16 @@
 //! The commands `saltern event send` and `saltern event list`.
 
+use super::lookup::{TimeBound, parse_time};
 use super::{CliError, Session};
-use crate::output::style::{self, KEY};
 use crate::output::table::Table;
-use crate::output::{Printable, document};
+use crate::output::{List, Printable, document};
 use saltern_api_types::endpoints::{Endpoint, ListEvents, SendEvent};
 use saltern_api_types::event::{EventHistory, EventReceipt, HISTORY_EVENTS_MAX, SendEventRequest};
 use saltern_api_types::query::EventHistoryQuery;
 use saltern_model::event::{Event, STAMP_FIELD};
 use saltern_wire::event::Cursor;
 use saltern_wire::function::Invocation;
-use saltern_wire::{Map, Value, cast};
-use std::time::Duration;
+use saltern_wire::{Map, Value};
 
 /// The arguments of `saltern event send`.
 #[derive(Debug, clap::Args)]
@@ -35,10 +34,10 @@ pub struct ListArguments {
     /// List the oldest events after the event with this id
     #[arg(long, value_name = "ID")]
     after: Option<Cursor>,
-    /// List the oldest events that are newer than this duration, for example 2h
-    #[arg(long, value_name = "DURATION", value_parser = super::duration::parse)]
+    /// List the oldest events since this time, such as 2h (ago), 2026-11-23 or '2026-11-23 18:00'
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
     #[arg(conflicts_with_all = ["before", "after"])]
-    since: Option<Duration>,
+    since: Option<TimeBound>,
     /// The maximum number of events to list
     #[arg(long, value_name = "N", default_value_t = 50)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
@@ -47,9 +46,6 @@ pub struct ListArguments {
 
 /// The receipt for a sent event, to print.
 struct Sent(EventReceipt);
-
-/// The events to print, oldest first.
-struct Events(Vec<Event>);
 
 /// Sends an event, prints its id and returns the exit code 0.
 ///
@@ -66,8 +62,7 @@ pub(super) async fn send(arguments: SendArguments, session: &mut Session) -> Res
 ///
 /// Fails if a request fails or output cannot be written.
 pub(super) async fn list(arguments: ListArguments, session: &mut Session) -> Result<u8, CliError> {
-    let ListArguments { tag, before, after, since, limit } = arguments;
-    let mut since_ms = since.map(cast::millis);
+    let ListArguments { tag, before, after, mut since, limit } = arguments;
     let is_forward = after.is_some() || since.is_some();
     let mut cursor = after.or(before);
     let mut events = Vec::new();
@@ -76,7 +71,8 @@ pub(super) async fn list(arguments: ListArguments, session: &mut Session) -> Res
             tag: Some(tag.clone()),
             before: cursor.filter(|_| !is_forward),
             after: cursor.filter(|_| is_forward),
-            since_ms: since_ms.take(),
+            since: since.and_then(TimeBound::at),
+            since_ms: since.and_then(TimeBound::ago_ms),
             limit: Some((limit as usize - events.len()).min(HISTORY_EVENTS_MAX)),
         };
 
@@ -90,6 +86,7 @@ pub(super) async fn list(arguments: ListArguments, session: &mut Session) -> Res
         }
 
         events.extend(page.events);
+        since = None;
         cursor = page.next;
         if cursor.is_none() {
             break;
@@ -97,7 +94,15 @@ pub(super) async fn list(arguments: ListArguments, session: &mut Session) -> Res
     }
 
     events.sort_by_key(Event::cursor);
-    session.screen.show_list(&Events(events), "No stored event matches.")?;
+    let page = List::page(&events, events_table(&events));
+    session.screen.show_list(&page, "No stored event matches.")?;
+    if let Some(next) = cursor {
+        session.screen.note(&if is_forward {
+            format!("To list later events, use --after {next}")
+        } else {
+            format!("To list older events, add --before {next}")
+        })?;
+    }
     Ok(0)
 }
 
@@ -125,7 +130,7 @@ impl Printable for Sent {
         document(&self.0)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         format!("Sent event {}.\n", self.0.id)
     }
 
@@ -136,48 +141,32 @@ impl Printable for Sent {
     }
 }
 
-impl Printable for Events {
-    fn document(&self) -> Value {
-        document(&self.0)
-    }
+fn events_table(events: &[Event]) -> Table {
+    let mut table =
+        Table::new(&["ID", "TIME", "TAG", "SENDER", "CAUSE", "DATA"]).with_wide_column("DATA");
+    for event in events {
+        let cause = event.cause.as_ref().map(|cause| match cause.due_ms {
+            Some(_) => cause.subject(),
+            None if cause.workflow().is_some() => cause.subject(),
+            None => format!("rule {} on {}", cause.rule, cause.event),
+        });
 
-    fn lines(&self) -> Vec<Value> {
-        self.0.iter().map(document).collect()
-    }
-
-    fn nested(&self) -> String {
-        let line = |event: &Event| {
-            let mut data = event.data.clone();
-            if let Value::Object(fields) = &mut data {
-                fields.shift_remove(STAMP_FIELD);
-            }
-
-            let tag = style::paint(KEY, &style::sanitize(&event.tag));
-            let data = data.to_string();
-            format!("{}  {}  {tag}  {}\n", event.cursor(), event.time, style::sanitize(&data))
-        };
-        self.0.iter().map(line).collect()
-    }
-
-    fn table(&self) -> Table {
-        let mut table = Table::new(&["ID", "TIME", "TAG", "SENDER", "CAUSE"]);
-        for event in &self.0 {
-            let cause = event.cause.as_ref();
-            let cause = cause.map(|cause| match cause.due_ms {
-                Some(_) => cause.subject(),
-                None if cause.workflow().is_some() => cause.subject(),
-                None => format!("rule {} on {}", cause.rule, cause.event),
-            });
-            table.row([
-                event.cursor().to_string(),
-                event.time.to_string(),
-                event.tag.clone(),
-                event.sender(),
-                cause.unwrap_or_default(),
-            ]);
+        // The stamp repeats the event's time.
+        let mut data = event.data.clone();
+        if let Value::Object(fields) = &mut data {
+            fields.shift_remove(STAMP_FIELD);
         }
-        table
+
+        table.row([
+            event.cursor().to_string(),
+            event.time.to_the_second(),
+            event.tag.clone(),
+            event.sender(),
+            cause.unwrap_or_default(),
+            data.to_string(),
+        ]);
     }
+    table
 }
 
 #[cfg(test)]

@@ -31,6 +31,24 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 /// The longest time to wait for a job's next return, in seconds (one day).
 pub const TIMEOUT_SECONDS_MAX: u64 = 86_400;
 
+/// The option `--timeout` of the commands that wait for a job.
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub struct TimeoutOption {
+    /// Stop waiting after this long without a new return, unless a minion is still running the job
+    #[arg(short, long, value_name = "DURATION", default_value = "15s")]
+    #[arg(value_parser = parse_timeout)]
+    pub timeout: Duration,
+}
+
+/// Parses the value of `--timeout`.
+fn parse_timeout(text: &str) -> Result<Duration, String> {
+    let timeout = saltern_wire::duration::parse(text).map_err(|error| error.to_string())?;
+    if !(1..=TIMEOUT_SECONDS_MAX).contains(&timeout.as_secs()) {
+        return Err("the timeout must be between 1s and 1d".into());
+    }
+    Ok(timeout)
+}
+
 /// The result of waiting for the next event of a followed job.
 #[derive(Debug)]
 pub enum FollowEvent {

@@ -1,27 +1,26 @@
-//! `saltern freeze`, `unfreeze` and `freezes`: stop state runs or new revisions, allow them again,
-//! and list everything that keeps minions from running states.
+//! `saltern freeze` and `unfreeze`: stop state runs or new revisions, and allow them again.
 
 use super::duration::parse as parse_duration;
+use super::ids::{IdKind, JobRef};
 use super::target::TargetOptions;
 use super::{CliError, Session};
 use crate::output::style::sanitize;
 use crate::output::table::Table;
 use crate::output::{Printable, document};
 use saltern_api_types::endpoints::{
-    Endpoint, FreezeFiles, FreezeMinions, ListObstacles, UnfreezeCluster, UnfreezeMinions,
+    Endpoint, FreezeFiles, FreezeMinions, UnfreezeCluster, UnfreezeMinions,
 };
 use saltern_api_types::files::{FreezeFilesRequest, FreezeFilesResult};
 use saltern_api_types::freeze::{FreezeRequest, UnfreezeRequest};
-use saltern_api_types::obstacle::{NO_OBSTACLE_FOUND, ObstacleQuery, ObstacleReport};
 use saltern_model::freeze::{FreezeView, UnfreezeResult, name_some};
 use saltern_wire::files::{Environment, TreeKind};
-use saltern_wire::{JobId, Value, cast};
+use saltern_wire::{Value, cast};
 use std::time::Duration;
 
-/// The commands that create, lift and list freezes.
+/// The commands that create and lift freezes.
 #[derive(Debug, clap::Subcommand)]
 pub enum FreezeCommand {
-    /// Stop state runs on minions, or new revisions of an environment
+    /// Stop changes: state runs on some minions, or pushes to an environment
     ///
     /// A frozen minion refuses to apply states, even if it is offline now or the job is older than
     /// the freeze. A run in progress stops between two states. Dry runs, plans and other functions
@@ -30,6 +29,8 @@ pub enum FreezeCommand {
     /// A frozen environment takes no pushes and ignores its Git remotes and watched directories. It
     /// can still be rolled back. Open batches, orchestrations and rollouts that could start hosts
     /// with it are paused until you resume them.
+    ///
+    /// `saltern status` lists the freezes.
     #[command(
         group(clap::ArgGroup::new("what").required(true).args(["expression", "environment"])),
         after_help = "Examples:\n  saltern freeze 'db-*' --reason 'INC-42: failover' --for 2h\n  \
@@ -53,7 +54,7 @@ pub enum FreezeCommand {
         #[arg(long, conflicts_with = "environment")]
         automatic: bool,
     },
-    /// Lift the freeze of minions, of an environment, of a rollout or of a restore
+    /// Allow changes again after a freeze, a failed rollout, a rollback or a restore
     ///
     /// Runs that were refused during the freeze are not repeated. An environment publishes its Git
     /// remotes and watched directories again, so fix them first. The minions of a rollout get the
@@ -75,7 +76,7 @@ pub enum FreezeCommand {
         scope: ScopeOptions,
         /// Lift the freeze of this rollout, which has ended without success
         #[arg(long, value_name = "ID")]
-        rollout: Option<JobId>,
+        rollout: Option<JobRef>,
         /// Allow automatic work again after a restore or a recovery. Rules and returners handle
         /// the events since then, and paused automations stay paused
         #[arg(long)]
@@ -83,25 +84,6 @@ pub enum FreezeCommand {
         /// Lift the freezes that other operators have put on the minions, too
         #[arg(long, conflicts_with_all = ["environment", "rollout", "restore"])]
         force: bool,
-        /// Do not ask for confirmation for an environment or a rollout
-        #[arg(long, short)]
-        yes: bool,
-    },
-    /// List the freezes, and everything else that keeps minions from running states
-    ///
-    /// Below the freezes come blackouts, `state.disable`, test mode, closed maintenance windows,
-    /// and paused schedules, rules, batches, orchestrations and rollouts. Each is listed with what
-    /// it blocks and how to remove it. The last lines say what was not checked.
-    ///
-    /// The command asks no minion, and works without a quorum.
-    #[command(after_help = "Examples:\n  saltern freezes\n  saltern freezes db-1")]
-    Freezes {
-        /// The minions: a glob of minion ids, unless a target option selects another kind of
-        /// expression [default: all minions]
-        #[arg(value_name = "TARGET")]
-        expression: Option<String>,
-        #[command(flatten)]
-        target: TargetOptions,
     },
 }
 
@@ -112,7 +94,7 @@ pub struct ScopeOptions {
     #[arg(value_name = "TARGET")]
     expression: Option<String>,
     /// The environment of the file tree or, with --pillar, of the pillar tree
-    #[arg(long = "env", alias = "saltenv", value_name = "NAME")]
+    #[arg(long = "env", value_name = "NAME")]
     environment: Option<Environment>,
     /// With --env, use the reactor tree instead of the file tree
     #[arg(long, conflicts_with_all = ["expression", "pillar"])]
@@ -135,7 +117,7 @@ impl ScopeOptions {
     }
 }
 
-/// Runs `freeze`, `unfreeze` or `freezes`. Returns the exit code 1 if `unfreeze` left another
+/// Runs `freeze` or `unfreeze`. Returns the exit code 1 if `unfreeze` left another
 /// operator's freeze on a targeted minion or could not read a source, and otherwise 0.
 ///
 /// Fails if the target is invalid, the operator declines, a request fails, or output cannot be
@@ -159,8 +141,8 @@ pub async fn run(command: FreezeCommand, session: &mut Session) -> Result<u8, Cl
             let freezes = FreezeList(session.unwrap_response(response)?);
             session.screen.show(&freezes)?;
         }
-        FreezeCommand::Unfreeze { rollout: Some(id), yes, .. } => {
-            super::rollout::unfreeze(id, yes, session).await?;
+        FreezeCommand::Unfreeze { rollout: Some(id), .. } => {
+            super::rollout::unfreeze(id.resolve(IdKind::Rollout, session).await?, session).await?;
         }
         FreezeCommand::Unfreeze { restore: true, .. } => {
             let response = session.client.send(UnfreezeCluster).await?;
@@ -168,20 +150,13 @@ pub async fn run(command: FreezeCommand, session: &mut Session) -> Result<u8, Cl
             session.screen.note("The freeze of the restore is lifted.")?;
             session.screen.show_list(&remaining, "Nothing is frozen.")?;
         }
-        FreezeCommand::Unfreeze { scope, force, yes, .. } => {
+        FreezeCommand::Unfreeze { scope, force, .. } => {
             if let Some((tree, name)) = scope.environment() {
-                return Ok(u8::from(!super::files::unfreeze(tree, name, yes, session).await?));
+                return Ok(u8::from(!super::files::unfreeze(tree, name, session).await?));
             }
 
             let target = scope.target.target(scope.expression.unwrap_or_default())?;
             return unfreeze_minions(&UnfreezeRequest { target, force }, session).await;
-        }
-        FreezeCommand::Freezes { expression, target } => {
-            let target = expression.map(|expression| target.target(expression)).transpose()?;
-            let query = target.map(ObstacleQuery::of).unwrap_or_default();
-            let response = session.client.send(ListObstacles.query(&query)).await?;
-            let report: ObstacleReport = session.unwrap_response(response)?;
-            session.screen.show(&report)?;
         }
     }
 
@@ -219,7 +194,7 @@ impl Printable for FreezeList {
         self.0.iter().map(document).collect()
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         describe(&self.0)
     }
 
@@ -228,67 +203,12 @@ impl Printable for FreezeList {
     }
 }
 
-impl Printable for ObstacleReport {
-    fn document(&self) -> Value {
-        document(self)
-    }
-
-    fn nested(&self) -> String {
-        let mut lines = Vec::new();
-        if self.freezes.is_empty() {
-            lines.push("Nothing is frozen.".to_owned());
-        }
-        lines.extend(self.freezes.iter().map(ToString::to_string));
-
-        lines.push(String::new());
-        if self.obstacles.is_empty() {
-            lines.push(NO_OBSTACLE_FOUND.to_owned());
-        }
-        for obstacle in &self.obstacles {
-            lines.push(format!("{}: {}", obstacle.minions_text(), obstacle.source));
-            lines.push(format!("    blocks: {}", obstacle.blocks));
-            lines.push(format!("    remedy: {}", obstacle.remedy));
-        }
-
-        if !self.unchecked.is_empty() {
-            lines.push(String::new());
-        }
-        lines.extend(self.unchecked.iter().map(ToString::to_string));
-        lines.iter().map(|line| sanitize(line) + "\n").collect()
-    }
-
-    fn table(&self) -> Table {
-        let mut others = Table::new(&["OBSTACLE", "MINIONS", "SOURCE", "BLOCKS", "REMEDY"]);
-        for obstacle in &self.obstacles {
-            others.row([
-                obstacle.kind.as_str().to_owned(),
-                obstacle.minions_text(),
-                obstacle.source.clone(),
-                obstacle.blocks.clone(),
-                obstacle.remedy.clone(),
-            ]);
-        }
-
-        let mut table = freezes_table(&self.freezes);
-        table.note("");
-        if self.obstacles.is_empty() {
-            table.note(NO_OBSTACLE_FOUND);
-        } else {
-            others.text().lines().for_each(|line| table.note(line));
-        }
-        for unchecked in &self.unchecked {
-            table.note(sanitize(&unchecked.to_string()));
-        }
-        table
-    }
-}
-
 impl Printable for UnfreezeResult {
     fn document(&self) -> Value {
         document(self)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let mut text = String::new();
         if !self.unfrozen.is_empty() {
             text += &format!("States may run on {}\n", name_some(&self.unfrozen));
@@ -333,7 +253,7 @@ fn freezes_table(freezes: &[FreezeView]) -> Table {
                 scope,
                 freeze.blocks.as_str().to_owned(),
                 freeze.owner.to_string(),
-                freeze.since.to_string(),
+                freeze.since.to_the_second(),
                 freeze.until_text(),
                 freeze.reason_text().to_owned(),
             ]);

@@ -1,5 +1,5 @@
-//! `saltern gateway status|init|rotate|minion-config`: manages the gateway, which serves stock
-//! minions.
+//! `saltern cluster gateway status|init|rotate|minion-config`: manages the gateway, which serves
+//! stock minions.
 
 use super::{CliError, Session};
 use crate::output::table::Table;
@@ -17,39 +17,37 @@ use serde_json::json;
 use std::collections::BTreeSet;
 
 /// The remedy for a gateway without a key.
-const HOW_TO_GET_A_KEY: &str =
-    "import a Salt master's with `saltern import --role keys`, or run `saltern gateway init`";
+const HOW_TO_GET_A_KEY: &str = "import a Salt master's with `saltern migrate import --role keys`, \
+                                or run `saltern cluster gateway init`";
 
-/// The subcommands of `saltern gateway`.
+/// The subcommands of `saltern cluster gateway`.
 #[derive(Debug, clap::Subcommand)]
 pub enum GatewayCommand {
     /// Show the gateway's fingerprint, its state on each master and the numbers of stock minions
-    #[command(after_help = "Example:\n  saltern gateway status")]
+    #[command(after_help = "Example:\n  saltern cluster gateway status")]
     Status,
     /// Generate the RSA key that all masters present to stock minions
     ///
-    /// An existing key is kept. To take over the minions of a Salt master, run `saltern import
+    /// An existing key is kept. To take over the minions of a Salt master, run `saltern migrate
+    /// import
     /// --role keys` instead, because they accept only that master's key.
-    #[command(after_help = "Example:\n  saltern gateway init")]
+    #[command(after_help = "Example:\n  saltern cluster gateway init")]
     Init {
         /// Replace the existing key. Each stock minion then refuses the masters until you delete
         /// its minion_master.pub and correct its master_finger
         #[arg(long)]
         replace: bool,
-        /// Do not ask for confirmation
-        #[arg(long, short = 'y', requires = "replace")]
-        yes: bool,
     },
     /// Renew the symmetric keys that encrypt the traffic of stock minions
     ///
     /// Every stock minion signs in again by itself. The RSA key stays the same.
-    #[command(after_help = "Example:\n  saltern gateway rotate")]
+    #[command(after_help = "Example:\n  saltern cluster gateway rotate")]
     Rotate,
     /// Print the recommended configuration for a stock minion of this cluster
     ///
     /// Install the output as /etc/salt/minion.d/saltern.conf, and restart salt-minion.
-    #[command(after_help = "Examples:\n  saltern gateway minion-config > saltern.conf\n  saltern \
-                            gateway minion-config --master salt.example.org:4506")]
+    #[command(after_help = "Examples:\n  saltern cluster gateway minion-config > saltern.conf\n  \
+                            saltern cluster gateway minion-config --master salt.example.org:4506")]
     MinionConfig {
         /// Use this address, such as a load balancer's, instead of the masters' own. May be
         /// repeated
@@ -69,7 +67,7 @@ struct Status(GatewayView);
 #[derive(Default)]
 struct MinionConfig(Vec<(&'static str, Map)>);
 
-/// Runs a `saltern gateway` subcommand and returns the exit code 0.
+/// Runs a `saltern cluster gateway` subcommand and returns the exit code 0.
 ///
 /// Fails if the operator declines, a request fails, the cluster cannot serve the minions that
 /// `minion-config` would configure, or output cannot be written.
@@ -79,8 +77,8 @@ pub async fn run(command: GatewayCommand, session: &mut Session) -> Result<u8, C
             let view = fetch(session).await?;
             session.screen.show(&Status(view))?;
         }
-        GatewayCommand::Init { replace, yes } => {
-            if replace && !yes {
+        GatewayCommand::Init { replace } => {
+            if replace {
                 session
                     .confirm("This locks out every stock minion that has pinned the old key.")?;
             }
@@ -226,7 +224,7 @@ impl Printable for MinionConfig {
         Value::Object(self.0.iter().flat_map(|(_, keys)| keys.clone()).collect())
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let mut text = String::new();
         for (comment, keys) in &self.0 {
             text += &format!("# {comment}\n");
@@ -251,13 +249,10 @@ impl Printable for Status {
         document(&self.0)
     }
 
-    fn nested(&self) -> String {
-        self.table().text()
-    }
-
     fn table(&self) -> Table {
         let key = match &self.0.key {
             Some(GatewayKeyView { master_finger, rotated, .. }) => {
+                let rotated = rotated.to_the_second();
                 format!("master_finger: {master_finger}\nlast rotation: {rotated}")
             }
             None => format!("master_finger: no key yet; {HOW_TO_GET_A_KEY}"),
@@ -287,7 +282,7 @@ impl Printable for GatewayKeyChange {
         document(self)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let verb = if self.changed { "Generated" } else { "Kept" };
         format!("{verb} the gateway's key.\nmaster_finger: {}\n", self.master_finger)
     }

@@ -2,7 +2,7 @@
 //! output format.
 
 use super::CliError;
-use crate::output::{ColorWhen, Format};
+use crate::output::{ColorWhen, Format, Screen};
 use saltern_client::Client;
 use saltern_client::server::{SOCKET_DEFAULT, Server, ServerAddress, Token};
 use saltern_client::tls::{self, Trust};
@@ -11,6 +11,7 @@ use saltern_wire::config::list_items;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::io::Entropy;
 use sha2::{Digest, Sha256};
+use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
@@ -34,9 +35,15 @@ pub struct GlobalOptions {
         global = true,
         value_enum,
         value_name = "FORMAT",
-        default_value = "nested"
+        default_value = "text"
     )]
     pub output: Format,
+    /// Do not shorten long output on a terminal. Output to a file or a pipe is always complete
+    #[arg(long, global = true)]
+    pub full: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long, global = true)]
+    pub yes: bool,
     /// When to use colours
     #[arg(long, global = true, value_enum, value_name = "WHEN", default_value = "auto")]
     pub color: ColorWhen,
@@ -110,6 +117,14 @@ fn unless_empty(name: &'static str) -> Option<&'static str> {
 }
 
 impl GlobalOptions {
+    /// Creates the screen for the process's stdout and stderr, as the options ask for it.
+    pub fn screen(&self) -> Screen {
+        let mut screen = Screen::standard(self.output, self.color);
+        screen.set_shortens(!self.full && std::io::stdout().is_terminal());
+        screen.set_assumes_yes(self.yes);
+        screen
+    }
+
     /// Builds an API client for the selected masters.
     ///
     /// Fails with `Usage` if the number of servers is out of range, or if the token or the CA is

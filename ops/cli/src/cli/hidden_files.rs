@@ -1,7 +1,8 @@
 //! Finds the files that a Salt master hides from its minions, and that Saltern's masters serve.
 //!
 //! Salt hides them with `file_ignore_regex` and `fileserver_ignoresymlinks`. Most such rules match
-//! nothing that a host uses, so `saltern assess` refuses only the hosts that would get such a file.
+//! nothing that a host uses, so `saltern migrate assess` refuses only the hosts that would get such
+//! a file.
 
 use regex::RegexSet;
 use saltern_config_loader::salt::is_true;

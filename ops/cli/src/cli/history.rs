@@ -8,7 +8,7 @@ use crate::output::table::Table;
 use crate::output::{Printable, document};
 use saltern_api_types::endpoints::{Endpoint, ShowJobHistory};
 use saltern_api_types::query::JobHistoryQuery;
-use saltern_api_types::{ApiErrorCode, HistoryStepKind, JobHistory};
+use saltern_api_types::{ApiErrorCode, JobHistory};
 use saltern_wire::{JobId, MinionId, Value};
 
 /// Fetches and prints the history of job `jid` on `minion`. Returns the exit code, which is
@@ -44,18 +44,15 @@ impl Printable for HistoryPage {
         self.0.steps.iter().map(document).collect()
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let JobHistory { jid, minion, state, steps, remedy } = &self.0;
         let head = format!("{jid} on {minion}: {}", progress_word(*state));
         let mut out = format!("{}\n", style::paint(HEAD, &style::sanitize(&head)));
         for step in steps {
-            // Steps that describe the current state have no time and are shown as "now". Past steps
-            // whose time was not recorded get a blank.
-            let is_current =
-                matches!(step.step, HistoryStepKind::Presence | HistoryStepKind::Delivery);
+            // Past steps whose time was not recorded get a blank.
             let at = match step.at {
                 Some(time) => time.to_string(),
-                None if is_current => "now".to_owned(),
+                None if step.step.is_current() => "now".to_owned(),
                 None => String::new(),
             };
             let word = style::paint(KEY, &format!("{:9}", step.step.as_str()));
@@ -88,6 +85,7 @@ mod tests {
     use super::*;
     use crate::output::{Format, text};
     use saltern_api_types::HistoryStep;
+    use saltern_api_types::HistoryStepKind;
     use saltern_wire::LogicalTime;
     use saltern_wire::job::Progress;
 
@@ -115,6 +113,6 @@ mod tests {
     now                          presence   web-b is ?away
 What to do: look at it
 ";
-        assert_eq!(style::strip_colors(&text(&HistoryPage(history), Format::Nested)), expect);
+        assert_eq!(style::strip_colors(&text(&HistoryPage(history), Format::Text)), expect);
     }
 }

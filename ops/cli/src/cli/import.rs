@@ -1,4 +1,4 @@
-//! `saltern import`: converts the configuration of a Salt master, a minion and salt-cloud.
+//! `saltern migrate import`: converts the configuration of a Salt master, a minion and salt-cloud.
 //!
 //! A master's configuration is converted here. A minion's is converted by `saltern-minion import`,
 //! because only that program knows which keys it accepts. The RSA keys of a Salt master go into
@@ -22,7 +22,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use tokio::process::Command;
 
-/// The arguments of `saltern import`.
+/// The arguments of `saltern migrate import`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 The command writes master.yaml, minion.yaml or both, and changes nothing in Salt's directory.
@@ -37,9 +37,9 @@ minions' accepted, pending and rejected keys in a running cluster, which can the
 minions. This needs the admin role, and can be repeated.
 
 Examples:
-  saltern import --dry-run
-  saltern import /etc/salt --role master --output-dir ./saltern
-  saltern import /etc/salt --role keys
+  saltern migrate import --dry-run
+  saltern migrate import /etc/salt --role master --output-dir ./saltern
+  saltern migrate import /etc/salt --role keys
 
 Exit codes:
   0   no key is unsupported; the report may still list differences
@@ -70,7 +70,7 @@ pub struct ImportArguments {
 /// The reports about the master, the minion and salt-cloud, as far as each was imported.
 struct Reports(Vec<ImportReport>);
 
-/// Runs `saltern import`, and returns 1 if a key is unsupported and otherwise 0. If
+/// Runs `saltern migrate import`, and returns 1 if a key is unsupported and otherwise 0. If
 /// `saltern-minion` exits with an error, returns that exit code.
 ///
 /// Fails if the master's configuration cannot be imported, or `saltern-minion` cannot be run.
@@ -178,7 +178,7 @@ impl Printable for Reports {
         self.0.iter().map(document).collect()
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let texts: Vec<String> = self.0.iter().map(ImportReport::to_text).collect();
         texts.join("\n").lines().map(|line| sanitize(line) + "\n").collect()
     }

@@ -1,5 +1,5 @@
-//! `saltern import --role keys`: stores a Salt master's key and the keys of its minions in the
-//! cluster, so that those minions take every master for their own.
+//! `saltern migrate import --role keys`: stores a Salt master's key and the keys of its minions in
+//! the cluster, so that those minions take every master for their own.
 //!
 //! The master's key is checked first, so that a refusal changes nothing. It is stored last, because
 //! it opens the gateway's ports, and a minion whose key is still missing would become pending.
@@ -136,7 +136,7 @@ impl Printable for KeyReport {
         document(self)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         self.table().text()
     }
 

@@ -1,7 +1,7 @@
-//! Reads what a Salt master serves, for `saltern assess --salt-config`.
+//! Reads what a Salt master serves, for `saltern migrate assess --salt-config`.
 //!
-//! The master's configuration is converted in the same way as by `saltern import`. Its git remotes
-//! are checked out into temporary directories.
+//! The master's configuration is converted in the same way as by `saltern migrate import`. Its git
+//! remotes are checked out into temporary directories.
 
 use super::CliError;
 use super::hidden_files::HiddenFiles;

@@ -1,22 +1,23 @@
 //! The commands `saltern key list`, `show`, `accept`, `reject` and `delete`, which manage minion
-//! keys.
+//! keys. The module [`enrolment`] has the commands that get keys accepted automatically.
 
-use super::{CliError, EXIT_NO_MATCH, Session};
-use crate::output::style::{self, BAD, DENIED, KEY, REJECTED, TEXT};
-use crate::output::table::Table;
-use crate::output::{Printable, document, nested};
+use super::{CliError, EXIT_NO_MATCH, Session, enrolment};
+use crate::output::style::{self, KEY};
+use crate::output::table::{ROWS_MAX, Table};
+use crate::output::{List, Printable, document, names, nested};
 use saltern_api_types::endpoints::{AcceptKeys, Call, DeleteKeys, Endpoint, ListKeys, RejectKeys};
 use saltern_api_types::{Answer, ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
 use saltern_model::key::KeyState;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::target::glob::Glob;
-use saltern_wire::{MinionId, Value};
+use saltern_wire::text::plural;
+use saltern_wire::{LogicalTime, MinionId, Value};
 use serde_json::json;
 
 /// The subcommands of `saltern key`.
 #[derive(Debug, clap::Subcommand)]
 pub enum KeyCommand {
-    /// List keys, grouped by their state
+    /// List keys, with those that are not accepted first
     #[command(after_help = "Example:\n  saltern key list --state pending -o json")]
     List {
         /// List only keys in this state
@@ -30,7 +31,7 @@ pub enum KeyCommand {
     Show(Selection),
     /// Accept keys, so that their minions can run jobs
     ///
-    /// Unlike `reject` and `delete`, this command never asks for confirmation, so it has no --yes.
+    /// Unlike `reject` and `delete`, this command never asks for confirmation.
     #[command(after_help = "Examples:\n  saltern key accept web-a\n  saltern key accept \
                             --fingerprint 4f1c09aa")]
     Accept {
@@ -53,9 +54,6 @@ pub enum KeyCommand {
         /// Also reject accepted and denied keys
         #[arg(long)]
         include_decided: bool,
-        /// Do not ask for confirmation of a glob pattern or --all
-        #[arg(short = 'y', long)]
-        yes: bool,
     },
     /// Delete keys
     ///
@@ -67,10 +65,20 @@ pub enum KeyCommand {
     Delete {
         #[command(flatten)]
         selection: Selection,
-        /// Do not ask for confirmation of a glob pattern or --all
-        #[arg(short = 'y', long)]
-        yes: bool,
     },
+    /// Accept the keys of new minions automatically
+    #[command(subcommand)]
+    Enrolment(enrolment::EnrolmentCommand),
+}
+
+impl KeyCommand {
+    /// Returns whether the command only reads, and exits by itself.
+    pub fn is_read_only(&self) -> bool {
+        matches!(
+            self,
+            Self::List { .. } | Self::Show(_) | Self::Enrolment(enrolment::EnrolmentCommand::List)
+        )
+    }
 }
 
 /// A key state by which `saltern key list` can filter, named as in the API.
@@ -218,7 +226,7 @@ pub async fn run(command: KeyCommand, session: &mut Session) -> Result<u8, CliEr
         KeyCommand::List { state } => {
             let mut keys = fetch_keys(session).await?;
             keys.retain(|key| state.is_none_or(|state| state.matches(key.state)));
-            session.screen.show(&KeyList { keys, only: state })?;
+            session.screen.show_list(&List::new(&keys, keys_table(&keys)), "No keys found.")?;
             Ok(0)
         }
         KeyCommand::Show(selection) => {
@@ -236,15 +244,16 @@ pub async fn run(command: KeyCommand, session: &mut Session) -> Result<u8, CliEr
         KeyCommand::Accept { selection, include_decided } => {
             decide(Decision::Accept, &selection, include_decided, session).await
         }
-        KeyCommand::Reject { selection, include_decided, yes } => {
-            confirm(Decision::Reject, &selection, yes, session)?;
+        KeyCommand::Reject { selection, include_decided } => {
+            confirm(Decision::Reject, &selection, session)?;
             decide(Decision::Reject, &selection, include_decided, session).await
         }
-        KeyCommand::Delete { selection, yes } => {
-            confirm(Decision::Delete, &selection, yes, session)?;
+        KeyCommand::Delete { selection } => {
+            confirm(Decision::Delete, &selection, session)?;
             let include_decided = true;
             decide(Decision::Delete, &selection, include_decided, session).await
         }
+        KeyCommand::Enrolment(command) => enrolment::run(command, session).await,
     }
 }
 
@@ -253,15 +262,14 @@ async fn fetch_keys(session: &mut Session) -> Result<Vec<KeyView>, CliError> {
     session.unwrap_response(answer)
 }
 
-/// Prompts the operator to confirm `decision` if it can apply to several minions and `--yes` was
-/// not passed. Fails if the operator does not confirm.
+/// Prompts the operator to confirm `decision` if it can apply to several minions. Fails if
+/// the operator does not confirm.
 fn confirm(
     decision: Decision,
     selection: &Selection,
-    yes: bool,
     session: &mut Session,
 ) -> Result<(), CliError> {
-    if yes || selection.is_single_minion() {
+    if selection.is_single_minion() {
         return Ok(());
     }
 
@@ -321,60 +329,36 @@ async fn decide(
     Ok(if selection.is_everything() { 0 } else { EXIT_NO_MATCH })
 }
 
-/// A list of minion keys, for printing in the format of `salt-key -L`.
-struct KeyList {
-    keys: Vec<KeyView>,
-    /// The only key state whose section is printed, or `None` for all sections.
-    only: Option<KeyStateFilter>,
-}
+/// The order of the states in a list. A denied key is rare and suspicious, so it must not be hidden
+/// behind the pending keys of a whole fleet.
+const STATE_ORDER: [KeyState; 4] =
+    [KeyState::Denied, KeyState::Pending, KeyState::Rejected, KeyState::Accepted];
 
-/// The state, heading and colour of each section of a key list, in Salt's order.
-const SECTIONS: [(KeyStateFilter, &str, anstyle::Style); 4] = [
-    (KeyStateFilter::Accepted, "Accepted Keys:", TEXT),
-    (KeyStateFilter::Denied, "Denied Keys:", DENIED),
-    (KeyStateFilter::Pending, "Unaccepted Keys:", BAD),
-    (KeyStateFilter::Rejected, "Rejected Keys:", REJECTED),
-];
-
-impl Printable for KeyList {
-    fn document(&self) -> Value {
-        document(&self.keys)
-    }
-
-    fn lines(&self) -> Vec<Value> {
-        self.keys.iter().map(document).collect()
-    }
-
-    fn nested(&self) -> String {
-        let mut out = String::new();
-        for (state, heading, color) in SECTIONS {
-            if self.only.is_some_and(|only| only != state) {
-                continue;
-            }
-            out += &format!("{}\n", style::paint(color, heading));
-            for key in self.keys.iter().filter(|key| state.matches(key.state)) {
-                let kind = if key.kind.is_native() { "" } else { " (stock)" };
-                out += &format!("{}{kind}\n", style::paint(color, key.minion.as_str()));
-            }
-        }
-        out
-    }
-
-    fn table(&self) -> Table {
-        let mut table =
-            Table::new(&["MINION", "STATE", "FINGERPRINT", "SUBMITTED", "DECIDED", "BY"]);
-        for key in &self.keys {
+/// Builds the table of `keys`, which ends with the number of keys in each state.
+fn keys_table(keys: &[KeyView]) -> Table {
+    let mut table = Table::new(&["MINION", "STATE", "FINGERPRINT", "SUBMITTED", "DECIDED", "BY"]);
+    let mut counts = Vec::new();
+    for state in STATE_ORDER {
+        let in_state: Vec<&KeyView> = keys.iter().filter(|key| key.state == state).collect();
+        for key in &in_state {
             table.row([
                 key.minion.to_string(),
                 describe_state(key),
                 short_fingerprint(key.fingerprint),
-                key.submitted.to_string(),
-                key.decided.map(|time| time.to_string()).unwrap_or_default(),
+                key.submitted.to_the_second(),
+                key.decided.map(LogicalTime::to_the_second).unwrap_or_default(),
                 key.decided_by.clone().unwrap_or_default(),
             ]);
         }
-        table
+        if !in_state.is_empty() {
+            counts.push(format!("{} {}", in_state.len(), state_word(state)));
+        }
     }
+
+    if !counts.is_empty() {
+        table.note(format!("{}: {}", plural(keys.len(), "key"), counts.join(", ")));
+    }
+    table
 }
 
 /// Returns the first 16 digits of `fingerprint`, which are enough to select a key.
@@ -409,16 +393,16 @@ impl Printable for KeyDetails {
         self.0.iter().map(document).collect()
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let entry = |key: &KeyView| {
             let mut details = document(key);
             if let Value::Object(map) = &mut details {
                 map.shift_remove("minion");
                 map.insert("fingerprint".into(), key.fingerprint_text().into());
                 // The JSON form has times in microseconds. Show readable dates instead.
-                map.insert("submitted".into(), key.submitted.to_string().into());
+                map.insert("submitted".into(), key.submitted.to_the_second().into());
                 if let Some(decided) = key.decided {
-                    map.insert("decided".into(), decided.to_string().into());
+                    map.insert("decided".into(), decided.to_the_second().into());
                 }
             }
             nested::entry(key.minion.as_str(), &details, nested::ORDERED)
@@ -450,12 +434,21 @@ impl Printable for KeyChangesPage {
         self.keys.iter().map(document).collect()
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let done = self.decision.past_participle();
         let line = |key: &KeyView| {
             format!("Key for minion {} {done}.\n", style::paint(KEY, key.minion.as_str()))
         };
         self.keys.iter().map(line).collect()
+    }
+
+    fn short_text(&self) -> Option<String> {
+        if self.keys.len() <= ROWS_MAX {
+            return None;
+        }
+        let minions: Vec<MinionId> = self.keys.iter().map(|key| key.minion.clone()).collect();
+        let done = self.decision.past_participle();
+        Some(format!("Keys for {} minions {done}: {}\n", minions.len(), names::abridge(&minions)))
     }
 
     fn table(&self) -> Table {
@@ -474,8 +467,6 @@ impl Printable for KeyChangesPage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::{Format, text};
-    use saltern_wire::{LogicalTime, MinionId};
 
     fn key(minion: &str, state: KeyState) -> KeyView {
         KeyView {
@@ -493,29 +484,17 @@ mod tests {
     }
 
     #[test]
-    fn a_key_list_has_the_format_of_salt_key() {
-        let keys = vec![key("web-a", KeyState::Accepted), key("web-b", KeyState::Accepted)];
-        let page = KeyList { keys, only: None };
-        let expect =
-            "Accepted Keys:\nweb-a\nweb-b\nDenied Keys:\nUnaccepted Keys:\nRejected Keys:\n";
-        assert_eq!(style::strip_colors(&text(&page, Format::Nested)), expect);
+    fn a_short_key_list_has_the_undecided_keys_first_and_counts_all() {
+        let mut keys = vec![key("db", KeyState::Accepted)];
+        keys.extend((0..800).map(|number| key(&format!("web-{number}"), KeyState::Pending)));
+        keys.push(key("zone", KeyState::Denied));
 
-        let keys = vec![
-            key("d", KeyState::Denied),
-            key("p", KeyState::Pending),
-            key("r", KeyState::Rejected),
-        ];
-        let page = KeyList { keys, only: None };
+        let text = List::new(&keys, keys_table(&keys)).short_text().expect("shortened");
 
-        let expect = "\u{1b}[32mAccepted Keys:\u{1b}[0m\n\
-                      \u{1b}[35mDenied Keys:\u{1b}[0m\n\
-                      \u{1b}[35md\u{1b}[0m\n\
-                      \u{1b}[31mUnaccepted Keys:\u{1b}[0m\n\
-                      \u{1b}[31mp\u{1b}[0m\n\
-                      \u{1b}[34mRejected Keys:\u{1b}[0m\n\
-                      \u{1b}[34mr\u{1b}[0m\n";
-        assert_eq!(text(&page, Format::Nested), expect);
-        assert_eq!(text(&page, Format::Ndjson).lines().count(), 3);
+        let lines: Vec<&str> = text.lines().collect();
+        assert_eq!(lines.len(), ROWS_MAX + 3);
+        assert!(lines[1].starts_with("zone ") && lines[2].starts_with("web-0 "), "{text}");
+        assert_eq!(lines.last(), Some(&"802 keys: 1 denied, 800 pending, 1 accepted"));
     }
 
     #[test]

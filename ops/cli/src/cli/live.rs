@@ -37,7 +37,7 @@ const DRAIN_SILENCE_MAX: Duration = Duration::from_secs(20);
 /// Fails if the job does not exist or records no output, or if the format cannot be streamed.
 pub(super) async fn run(jid: JobId, session: &mut Session) -> Result<u8, CliError> {
     let format = session.screen.format();
-    if !matches!(format, Format::Nested | Format::Ndjson) {
+    if !matches!(format, Format::Text | Format::Ndjson) {
         return Err(CliError::Usage(
             "live output is printed line by line; use --output ndjson, or remove --output".into(),
         ));
@@ -49,7 +49,7 @@ pub(super) async fn run(jid: JobId, session: &mut Session) -> Result<u8, CliErro
     let screen = &mut session.screen;
     let print = |event: &OutputEvent| match format {
         Format::Ndjson => screen.write_data(&ndjson::line(&json!(event))),
-        Format::Nested | Format::Json | Format::Yaml | Format::Table => {
+        Format::Text | Format::Json | Format::Yaml | Format::Table => {
             screen.write_data(&lines(event))
         }
     };

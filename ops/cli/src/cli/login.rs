@@ -79,6 +79,7 @@ pub async fn log_in(
     remember(&path, &login, global, entropy, screen).await?;
 
     let NewLogin { name, grant, expires, .. } = login;
+    let expires = expires.to_the_second();
     let name = sanitize(&name);
     screen.note(&format!("Signed in as {name} with the role {}, until {expires}.", grant.role))?;
     if global.has_explicit_token() {

@@ -8,15 +8,17 @@ use super::tally::Tally;
 use super::{CliError, EXIT_MISSING, Session};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use saltern_api_types::endpoints::{Call, Download, Endpoint, ListJobs, ListKeys, ShowJob};
+use saltern_api_types::operations::OperationKey;
 use saltern_api_types::query::{JobListQuery, ReturnsQuery};
 use saltern_api_types::{
-    ApiError, ApiErrorCode, JobOutcome, JobPage, JobSummary, JobView, KeyView, MissingMinion,
+    ApiError, ApiErrorCode, JobOutcome, JobPage, JobView, KeyView, MissingMinion,
 };
 use saltern_client::ClientError;
 use saltern_model::key::KeyState;
 use saltern_wire::cast;
 use saltern_wire::target::{Budget, Target, TargetError};
 use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The maximum number of jobs that a master returns in one page.
@@ -25,12 +27,34 @@ const PAGE_MAX: usize = 1000;
 /// The longest wait for the next chunk of a file download.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The number of jobs after which a list ends, even if few operations have opened all of them.
+const LISTED_JOBS_MAX: usize = 10_000;
+
+/// The options that select a page of a list of jobs, rollouts or orchestrations.
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub struct PageOptions {
+    /// List at most this many
+    #[arg(long, value_name = "N", default_value_t = 50)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=1000))]
+    limit: u16,
+    /// List only those that are older than the one with this full id; use it to get the next page
+    #[arg(long, value_name = "ID")]
+    pub before: Option<JobId>,
+}
+
+impl PageOptions {
+    /// Returns the value of `--limit`.
+    pub fn limit(self) -> usize {
+        self.limit.into()
+    }
+}
+
 /// Options that select which jobs are listed.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct JobFilter {
-    /// List only jobs older than this job; use it to get the next page
-    #[arg(long, value_name = "JID")]
-    pub before: Option<JobId>,
+    /// List only jobs that are still waiting for minions to return
+    #[arg(long)]
+    pub active: bool,
     /// List only jobs that failed on at least one minion. With --minion, the job must have failed
     /// on a matching minion
     #[arg(long)]
@@ -54,7 +78,7 @@ pub struct JobFilter {
     #[arg(long, value_name = "NAME")]
     pub user: Option<String>,
     /// List only the runs of minions' own schedules. They are left out unless you pass this option,
-    /// --failed, --minion or --user
+    /// --active, --failed, --minion or --user
     #[arg(long)]
     pub scheduled: bool,
     /// List only jobs submitted since this time, such as 12h (ago), 2026-11-23 or '2026-11-23
@@ -78,13 +102,13 @@ pub enum TimeBound {
 
 impl TimeBound {
     /// Returns the time, or `None` for a duration.
-    fn at(self) -> Option<LogicalTime> {
+    pub(super) fn at(self) -> Option<LogicalTime> {
         let Self::At(time) = self else { return None };
         Some(time)
     }
 
     /// Returns the duration in milliseconds, or `None` for a date or a time.
-    fn ago_ms(self) -> Option<u64> {
+    pub(super) fn ago_ms(self) -> Option<u64> {
         let Self::Ago(duration) = self else { return None };
         Some(cast::millis(duration))
     }
@@ -110,53 +134,62 @@ pub(crate) fn parse_time(text: &str) -> Result<TimeBound, String> {
     Ok(TimeBound::At(time))
 }
 
-/// Fetches up to `count` jobs, newest first, that pass both `filter` and `predicate`.
-///
-/// The master applies `filter`, and this function applies `predicate` to each page. The `next`
-/// field of the result is the cursor for older jobs.
+/// Fetches one page of the jobs that pass `filter`, newest first. All jobs of an operation count
+/// as one towards the limit. The `next` field of the result is the cursor for older jobs.
 ///
 /// Fails if a request fails.
 pub async fn fetch_jobs(
     filter: &JobFilter,
-    predicate: impl Fn(&JobSummary) -> bool,
-    count: usize,
+    page: PageOptions,
     session: &mut Session,
 ) -> Result<JobPage, CliError> {
     // A fleet's scheduled runs would bury all other jobs, unless a filter narrows the list.
     let only_failed = filter.failed || filter.outcome == Some(JobOutcome::Failed);
-    let is_narrow = only_failed || filter.minion.is_some() || filter.user.is_some();
-    let scheduled = (filter.scheduled || !is_narrow).then_some(filter.scheduled);
+    let is_narrow =
+        filter.active || only_failed || filter.minion.is_some() || filter.user.is_some();
+    let mut query = JobListQuery {
+        limit: Some(page.limit()),
+        before: page.before,
+        active: filter.active,
+        failed: filter.failed,
+        outcome: filter.outcome,
+        minion: filter.minion.clone(),
+        function: filter.function.clone(),
+        user: filter.user.clone(),
+        scheduled: (filter.scheduled || !is_narrow).then_some(filter.scheduled),
+        since: filter.since.and_then(TimeBound::at),
+        until: filter.until.and_then(TimeBound::at),
+        since_ms: filter.since.and_then(TimeBound::ago_ms),
+        until_ms: filter.until.and_then(TimeBound::ago_ms),
+    };
 
-    let mut listed = JobPage { jobs: Vec::new(), next: filter.before, omits_scheduled: false };
-    while listed.jobs.len() < count {
-        let query = JobListQuery {
-            limit: Some((count - listed.jobs.len()).min(PAGE_MAX)),
-            before: listed.next,
-            active: false,
-            failed: filter.failed,
-            outcome: filter.outcome,
-            minion: filter.minion.clone(),
-            function: filter.function.clone(),
-            user: filter.user.clone(),
-            scheduled,
-            since: filter.since.and_then(TimeBound::at),
-            until: filter.until.and_then(TimeBound::at),
-            since_ms: filter.since.and_then(TimeBound::ago_ms),
-            until_ms: filter.until.and_then(TimeBound::ago_ms),
-        };
-
+    let mut listed = JobPage { jobs: Vec::new(), next: None, omits_scheduled: false };
+    let mut operations = BTreeSet::new();
+    let mut rows = 0;
+    loop {
         let response = session.client.send(ListJobs.query(&query)).await?;
-        let page: JobPage = session.unwrap_response(response)?;
+        let fetched: JobPage = session.unwrap_response(response)?;
+        listed.next = fetched.next;
+        listed.omits_scheduled |= fetched.omits_scheduled;
 
-        listed.jobs.extend(page.jobs.into_iter().filter(&predicate));
-        listed.next = page.next;
-        listed.omits_scheduled |= page.omits_scheduled;
-        if page.next.is_none() {
-            break;
+        for job in fetched.jobs {
+            let is_new_row = OperationKey::of(&job).is_none_or(|key| operations.insert(key));
+            rows += usize::from(is_new_row);
+            if rows > page.limit() {
+                listed.next = listed.jobs.last().map(|last| last.jid);
+                return Ok(listed);
+            }
+            listed.jobs.push(job);
         }
-    }
 
-    Ok(listed)
+        // The next page may still have jobs of a listed operation.
+        let is_full = rows == page.limit() && operations.is_empty();
+        if listed.next.is_none() || is_full || listed.jobs.len() >= LISTED_JOBS_MAX {
+            return Ok(listed);
+        }
+        query.before = listed.next;
+        query.limit = Some(PAGE_MAX);
+    }
 }
 
 /// Streams the file that answers `call` to standard output.

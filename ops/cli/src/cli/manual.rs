@@ -1,4 +1,5 @@
-//! `saltern man DIR`: generates the manual pages from the definitions of the command lines.
+//! `saltern generate man DIR`: generates the manual pages from the definitions of the command
+//! lines.
 //!
 //! Each program gets one page: `saltern(1)`, and one for each of Salt's names such as
 //! `salt-key(1)`. `clap_mangen` renders the standard sections. It would give each subcommand a page

@@ -1,4 +1,5 @@
-//! `saltern assess` and `saltern state test`: commands that examine a state tree on this machine.
+//! `saltern migrate assess` and `saltern files test`: commands that examine a state tree on this
+//! machine.
 //!
 //! Neither contacts a master. Both run `saltern-minion`, which contains the state engine, as a
 //! child process and format its JSON output.
@@ -16,13 +17,13 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use tokio::process::Command;
 
-/// The arguments of `saltern assess`.
+/// The arguments of `saltern migrate assess`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  saltern assess --salt-config /etc/salt --grains grains.json
-  saltern assess /srv/salt --pillar-root /srv/pillar
-  saltern assess /srv/salt /srv/formulas/nginx --grains grains.json --against-salt
+  saltern migrate assess --salt-config /etc/salt --grains grains.json
+  saltern migrate assess /srv/salt --pillar-root /srv/pillar
+  saltern migrate assess /srv/salt /srv/formulas/nginx --grains grains.json --against-salt
 
 Exit codes:
   0   every host will behave as it does under Salt, with the bridge where the report says so
@@ -44,7 +45,7 @@ pub struct AssessArguments {
     grains: Option<PathBuf>,
     /// The environment that the directories belong to, if the top file has environments other than
     /// base. With --salt-config, the only environment to assess
-    #[arg(long, value_name = "NAME")]
+    #[arg(long = "env", value_name = "NAME")]
     saltenv: Option<String>,
     /// The release of Salt that you run, such as 3006 [default: with --salt-config, the one on this
     /// machine; otherwise the oldest in --grains]
@@ -59,41 +60,36 @@ pub struct AssessArguments {
     strict: bool,
 }
 
-/// The subcommands of `saltern state`, which work on a state tree on this machine.
-#[derive(Debug, clap::Subcommand)]
-pub enum StateCommand {
-    /// Run the tests of a state tree
-    ///
-    /// The tests for NAME.sls are in the file NAME.test.yaml next to it.
-    #[command(after_help = "\
+/// The arguments of `saltern files test`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
 States are applied to a temporary copy of this machine's files. This requires root.
 
 Examples:
-  saltern state test --render-only
-  saltern state test nginx --file-root /srv/salt --junit report.xml
+  saltern files test --render-only
+  saltern files test nginx --file-root /srv/salt --junit report.xml
 
 Exit codes:
   0   no test failed
   1   a test failed
   2   no tests were found")]
-    Test {
-        /// The SLS names whose tests to run [default: all]
-        sls: Vec<String>,
-        /// A directory of the state tree; may be repeated
-        #[arg(long, value_name = "DIR", default_value = ".")]
-        file_root: Vec<PathBuf>,
-        #[command(flatten)]
-        site: RenderOptions,
-        /// Only render the states; do not apply or check them
-        #[arg(long)]
-        render_only: bool,
-        /// Apply the states directly to this machine; use this only in a disposable container or VM
-        #[arg(long, conflicts_with = "render_only")]
-        here: bool,
-        /// Also write the results to this file, as JUnit XML
-        #[arg(long, value_name = "FILE")]
-        junit: Option<PathBuf>,
-    },
+pub struct TestArguments {
+    /// The SLS names whose tests to run [default: all]
+    sls: Vec<String>,
+    /// A directory of the state tree; may be repeated
+    #[arg(long, value_name = "DIR", default_value = ".")]
+    file_root: Vec<PathBuf>,
+    #[command(flatten)]
+    site: RenderOptions,
+    /// Only render the states; do not apply or check them
+    #[arg(long)]
+    render_only: bool,
+    /// Apply the states directly to this machine; use this only in a disposable container or VM
+    #[arg(long, conflicts_with = "render_only")]
+    here: bool,
+    /// Also write the results to this file, as JUnit XML
+    #[arg(long, value_name = "FILE")]
+    junit: Option<PathBuf>,
 }
 
 /// Options that give the pillar and the minion configuration for rendering a state tree.
@@ -108,7 +104,8 @@ pub struct RenderOptions {
     minion_config: Option<PathBuf>,
 }
 
-/// Runs `saltern assess`, which reports whether each host will behave as it does under Salt.
+/// Runs `saltern migrate assess`, which reports whether each host will behave as it does under
+/// Salt.
 ///
 /// Returns the exit code: 0 if they all will, 1 if not, and `EXIT_NO_MATCH` if there is no SLS.
 /// If `saltern-minion` exits with an error, returns that exit code.
@@ -167,16 +164,16 @@ pub async fn assess(arguments: AssessArguments, screen: &mut Screen) -> Result<u
     Ok((!assessment.ready).into())
 }
 
-/// Runs `saltern state test`, which runs the tests in a state tree and prints their results.
+/// Runs `saltern files test`, which runs the tests in a state tree and prints their results.
 ///
 /// Returns the exit code: 0 if no test failed, 1 if any did, and `EXIT_NO_MATCH` if there are no
 /// tests. If `saltern-minion` exits with an error, returns that exit code.
 ///
 /// Fails if a directory is unreadable, `saltern-minion` cannot be run, or the output or the JUnit
 /// file cannot be written.
-pub async fn state(command: StateCommand, screen: &mut Screen) -> Result<u8, CliError> {
-    let StateCommand::Test { sls, file_root, site: render_options, render_only, here, junit } =
-        command;
+pub async fn test(arguments: TestArguments, screen: &mut Screen) -> Result<u8, CliError> {
+    let TestArguments { sls, file_root, site: render_options, render_only, here, junit } =
+        arguments;
 
     // The tests only render the states, apply them to this host, or apply them to a temporary
     // overlay of its root file system.
@@ -332,7 +329,7 @@ impl Printable for StateTestResults {
         self.0.iter().map(document).collect()
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let mut text = String::new();
         for cases in self.0.chunk_by(|a, b| a.file == b.file) {
             text += &format!("{}\n", paint(HEAD, &sanitize(&cases[0].file)));

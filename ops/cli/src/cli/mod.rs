@@ -1,14 +1,7 @@
 //! The definition of the `saltern` command line, the dispatch to its subcommands, and its exit
 //! codes.
 //!
-//! ```text
-//!   saltern [global options] NOUN VERB …
-//!     key · run · job · files · mine · minion · cluster · snapshot · drill · config · event
-//!     token · audit · top · doctor · debug · demo · completion · man · plan · apply · drift
-//!     deploy · enrolment · freeze · unfreeze · freezes · automation · reactor · schedule · beacon
-//!     returner · peer · orchestration · rollout · window · stats · ssh · machine · gateway
-//!     login · logout · access · preview
-//! ```
+//! ADR 147 has the design as a whole, and the rules on which all commands agree.
 //!
 //! Each noun has a file with its arguments and verbs. A verb sends requests through
 //! [`Session::client`] and prints through [`Session::screen`]. Parsing, decisions and formatting
@@ -18,12 +11,13 @@
 //! whose code 2 for usage errors would mean "nothing matched".
 
 mod access;
+mod apply;
 mod audit;
 mod automation;
+mod backup;
 pub(crate) mod batch;
 mod cluster;
 mod config;
-mod debug;
 mod dismiss;
 mod doctor;
 mod drill;
@@ -35,9 +29,12 @@ pub(crate) mod files;
 pub(crate) mod follow;
 mod freeze;
 mod gateway;
+mod generate;
 mod global;
+mod help;
 mod hidden_files;
 mod history;
+mod ids;
 mod import;
 mod import_keys;
 mod installation;
@@ -48,6 +45,7 @@ pub(crate) mod login;
 pub(crate) mod lookup;
 pub(crate) mod machine;
 pub mod manual;
+mod migrate;
 pub(crate) mod migration;
 mod mine;
 mod minion;
@@ -59,13 +57,12 @@ pub mod progress;
 mod rollout;
 pub(crate) mod run;
 pub(crate) mod runner;
-mod saved_command;
 mod schema;
 mod secret;
 mod session;
-mod snapshot;
 pub(crate) mod ssh;
 mod stats;
+mod status;
 pub(crate) mod submission;
 pub(crate) mod tally;
 pub(crate) mod target;
@@ -78,7 +75,7 @@ pub use global::GlobalOptions;
 pub use session::Session;
 
 use crate::output::Screen;
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_client::ClientError;
 use saltern_ssh::roster::RosterError;
@@ -90,7 +87,7 @@ use std::sync::Arc;
 
 /// The exit code for an invalid command line.
 pub const EXIT_USAGE: u8 = 64;
-/// The exit code when a target or selection matched nothing.
+/// The exit code when a target matched nothing, or nothing has the given name.
 pub const EXIT_NO_MATCH: u8 = 2;
 /// The exit code when some minions did not return or were left out, or their output was dropped.
 pub const EXIT_MISSING: u8 = 3;
@@ -114,8 +111,8 @@ pub const EXIT_PIPE: u8 = 141;
 /// The exit codes of `saltern` and of the Salt-compatible commands, for the help and the reference.
 pub const EXIT_CODES: ExitCodes = &[
     (0, "Success."),
-    (1, "A minion or a check failed, or the object was not found or is in a conflicting state."),
-    (EXIT_NO_MATCH, "The target or selection matched nothing."),
+    (1, "A minion or a check failed, or the object is in a conflicting state."),
+    (EXIT_NO_MATCH, "The target or selection matched nothing, or nothing has the given name."),
     (EXIT_MISSING, "Some minions did not return or were left out, or their output was dropped."),
     (EXIT_USAGE, "The command line or the request is invalid."),
     (EXIT_DATA, "A backup or the audit log failed verification."),
@@ -129,11 +126,12 @@ pub const EXIT_CODES: ExitCodes = &[
     (EXIT_CONFIG, "Salt's configuration cannot be read or imported, or the roster is invalid."),
 ];
 
-/// The examples at the end of `saltern --help`.
+/// The examples in the manual page and the reference.
 const EXAMPLES: &str = "\
 Examples:
-  saltern key accept 'web-*'
+  saltern status
   saltern run '*' test.ping
+  saltern apply 'web-*' nginx
   saltern run -G os:Debian cmd.run 'uptime' -o json
   saltern --server https://m1.example.org --ca-fingerprint 4f… --token-file ~/.saltern cluster status";
 
@@ -145,6 +143,7 @@ Examples:
     about,
     propagate_version = true,
     after_help = format!("{EXAMPLES}\n\n{}", exit_code::help_section(EXIT_CODES)),
+    help_template = help::template(),
     max_term_width = 110
 )]
 pub struct Cli {
@@ -158,162 +157,122 @@ pub struct Cli {
 enum Command {
     #[command(flatten)]
     Asks(ApiCommand),
-    /// Sign in with your company account, for all later commands
-    Login(login::LoginArguments),
-    /// End the login that `saltern login` has stored
-    ///
-    /// Your jobs and orchestrations continue.
-    #[command(after_help = "Example:\n  saltern logout")]
-    Logout,
-    /// Save, inspect and verify backups of the cluster
-    #[command(subcommand)]
-    Snapshot(snapshot::SnapshotCommand),
     /// Manage hosts that have no agent, over SSH
     #[command(subcommand)]
     Ssh(ssh::SshCommand),
-    /// Check the cluster and this machine for problems, and suggest fixes
+    /// Move from Salt: assess an installation, import its configuration, adopt its minions
+    #[command(subcommand)]
+    Migrate(migrate::MigrateCommand),
+    /// Diagnose the masters and this machine in depth, or collect data for a bug report
     Doctor(doctor::DoctorArguments),
-    /// Convert the configuration of a Salt master or minion, or take over a Salt master's keys
-    Import(import::ImportArguments),
-    /// Report whether each host of a Salt installation will behave as it does under Salt
-    Assess(migration::AssessArguments),
-    /// Test a state tree on this machine
+    /// Save and verify backups of the cluster
     #[command(subcommand)]
-    State(migration::StateCommand),
-    /// Collect diagnostics for a bug report
-    #[command(subcommand)]
-    Debug(debug::DebugCommand),
-    /// Inject failures into the cluster and measure how it recovers
+    Backup(backup::BackupCommand),
+    /// Rehearse failures of masters, and measure how the cluster recovers
     #[command(subcommand)]
     Drill(drill::DrillCommand),
+    /// Sign in with your company account, for all later commands
+    Login(login::LoginArguments),
+    /// Sign out
+    ///
+    /// This ends the login that `saltern login` has stored. Your jobs and orchestrations continue.
+    #[command(after_help = "Example:\n  saltern logout")]
+    Logout,
     /// Start a temporary cluster on this machine and demonstrate a failover
     Demo(crate::demo::DemoArguments),
-    /// Print a shell completion script
-    #[command(after_help = "Example:\n  saltern completion bash > /etc/bash_completion.d/saltern")]
-    Completion {
-        /// The shell to print the script for
-        shell: clap_complete::Shell,
-    },
-    /// Write JSON Schemas for the output of -o json and -o ndjson
-    #[command(after_help = "Example:\n  saltern schemas ./schema")]
-    Schemas {
-        /// The output directory, which is created if necessary
-        #[arg(value_name = "DIR")]
-        dir: std::path::PathBuf,
-    },
-    /// Write the manual pages for saltern and the Salt-compatible commands
-    #[command(after_help = "Example:\n  saltern man /usr/local/share/man/man1")]
-    Man {
-        /// The output directory, which is created if necessary
-        #[arg(value_name = "DIR")]
-        dir: std::path::PathBuf,
-    },
+    /// Write shell completions, manual pages and JSON Schemas
+    #[command(subcommand)]
+    Generate(generate::GenerateCommand),
 }
 
 /// The subcommands that send requests to a master through one shared API session.
 #[derive(Debug, Subcommand)]
 enum ApiCommand {
-    /// List, accept, reject and delete minion keys
-    #[command(subcommand)]
-    Key(key::KeyCommand),
-    /// Accept the keys of new minions automatically
-    #[command(subcommand)]
-    Enrolment(enrolment::EnrolmentCommand),
-    /// Manage the gateway, which serves Salt's own minions
-    #[command(subcommand)]
-    Gateway(gateway::GatewayCommand),
-    /// Run a function on minions and print what they return
-    Run(run::RunArguments),
-    /// Save jobs under a name, and run them again
-    #[command(subcommand, name = "command")]
-    Saved(saved_command::SavedCommandAction),
-    /// Call a runner or wheel function on the masters
-    Runner(runner::RunnerArguments),
-    /// Start, follow, pause, resume and kill orchestrations
-    #[command(subcommand, visible_alias = "orchestrate")]
-    Orchestration(orchestration::OrchestrationCommand),
-    /// Show what merging a branch would change on every minion, without contacting any
+    /// Show whether everything is all right, and what stops changes
     ///
-    /// A master renders the top files, the pillar and the states of each minion, with the current
-    /// files and with those of the branch. Nothing is published or stored.
-    Preview(preview::PreviewArguments),
-    #[command(flatten)]
-    Plan(plan::PlanCommand),
-    /// Apply a plan in waves, with health checks and a failure budget
-    #[command(subcommand)]
-    Rollout(rollout::RolloutCommand),
-    /// Make minions forget an owed reaction or a leftover
-    Dismiss(dismiss::DismissArguments),
+    /// The command sums up the masters, the minions and the running work, and names each problem
+    /// with its remedy. It lists the freezes, and everything else that keeps minions from running
+    /// states: blackouts, `state.disable`, test mode, closed maintenance windows, and paused
+    /// schedules, rules, batches, orchestrations and rollouts.
+    ///
+    /// With a target, it explains why nothing runs on those minions. It asks no minion, and works
+    /// without a quorum.
+    Status(status::StatusArguments),
+    /// Run a function such as cmd.run on minions, at once or in batches
+    Run(run::RunArguments),
+    /// Show what states would change, what a git branch would change, or what has drifted
+    ///
+    /// The command changes nothing. It shows each change, the minions that it affects and its
+    /// cause, and prints a plan id that you can pass to `saltern apply`.
+    ///
+    /// If the plan's environment of the state tree or of the pillar is protected, the plan uses its
+    /// newest staged revision, and says so.
+    Plan(Box<plan::PlanArguments>),
+    /// Apply states or a plan: at once, in batches, or in waves as a rollout
+    ///
+    /// With a target, the command makes a plan, shows it, asks, and applies exactly that. With
+    /// --yes, it applies nothing if the plan has a failure. With the full id of a plan, it applies
+    /// that plan without asking. A minion refuses to apply a state that has changed since the plan
+    /// was made.
+    ///
+    /// With --waves, the command shows the waves, asks, and follows the rollout. Ctrl-C only stops
+    /// following.
+    Apply(Box<apply::ApplyArguments>),
     #[command(flatten)]
     Freeze(freeze::FreezeCommand),
-    /// Inspect, pause, resume and kill jobs
-    #[command(subcommand)]
-    Job(job::JobCommand),
-    /// Push states and pillar, and inspect their revisions
-    #[command(subcommand)]
-    Files(files::FilesCommand),
-    /// Read the data that minions publish to the mine
-    #[command(subcommand)]
-    Mine(mine::MineCommand),
-    /// List, label, move, install and upgrade minions
+    /// List minions with their health and revisions; label, install and upgrade them
     #[command(subcommand)]
     Minion(minion::MinionCommand),
-    /// Create and destroy cloud instances, virtual machines and containers
+    /// List jobs, show their results and why they failed, and kill them
     #[command(subcommand)]
-    Machine(machine::MachineCommand),
-    /// Draw graphs of the processors, memory, disks and network of hosts
-    ///
-    /// The id of a minion shows that host, even if it is offline. Any other target shows the
-    /// average and the maximum across the hosts that match. Times are in UTC.
-    Stats(stats::StatsArguments),
-    /// Inspect and manage the masters
+    Job(job::JobCommand),
+    /// Push and test states and pillar, read their history, and roll back a bad revision
     #[command(subcommand)]
-    Cluster(cluster::ClusterCommand),
-    /// Show and change cluster settings
+    Files(files::FilesCommand),
+    /// Follow, approve, pause and kill the rollouts that `apply --waves` has started
     #[command(subcommand)]
-    Config(config::ConfigCommand),
-    /// Show a live view of the masters and the slowest jobs
-    Top(top::TopArguments),
-    /// Follow, list and send events
+    Rollout(rollout::RolloutCommand),
+    /// Start, follow, pause and kill orchestrations, which order steps across minions
     #[command(subcommand)]
-    Event(event::EventCommand),
-    /// Manage the webhooks that turn HTTP requests into events
-    #[command(subcommand)]
-    Webhook(webhook::WebhookCommand),
-    /// Define, inspect, pause and resume rules, schedules, returners and peer calls
+    Orchestration(orchestration::OrchestrationCommand),
+    /// Define, debug and pause reactor rules, schedules, returners and maintenance windows
     #[command(subcommand)]
     Automation(automation::AutomationCommand),
-    /// List the reactions of rules, try rules, and retry failed reactions
+    /// Follow, list and send events, and receive them from webhooks
     #[command(subcommand)]
-    Reactor(automation::ReactorCommand),
-    /// List schedules with their last and next run, and run, pause and reset them
-    #[command(subcommand)]
-    Schedule(automation::schedule::ScheduleCommand),
-    /// List the beacons of minions
-    #[command(subcommand)]
-    Beacon(automation::minions::BeaconCommand),
-    /// Show how far each returner has written
-    #[command(subcommand)]
-    Returner(automation::returner::ReturnerCommand),
-    /// List the calls that minions may make to each other
-    #[command(subcommand)]
-    Peer(automation::peer::PeerCommand),
-    /// List the maintenance windows of rollouts, schedules and rules
-    #[command(subcommand)]
-    Window(automation::window::WindowCommand),
-    /// Manage API tokens and their permissions
-    #[command(subcommand)]
-    Token(token::TokenCommand),
-    /// Manage the rules that give permissions to users and groups
-    #[command(subcommand)]
-    Access(access::AccessCommand),
+    Event(event::EventCommand),
+    /// Call a runner or wheel function on the masters
+    Runner(runner::RunnerArguments),
     /// Show a minion's pillar, and where its values come from
     #[command(subcommand)]
     Pillar(pillar::PillarCommand),
     /// Store secrets for templates, and choose which minions receive them
     #[command(subcommand)]
     Secret(secret::SecretCommand),
-    /// Show or verify the audit log
+    /// Accept, reject and delete the keys of minions, or enrol new ones automatically
+    #[command(subcommand)]
+    Key(key::KeyCommand),
+    /// Graph and rank hosts by their use of processors, memory, disks and network
+    ///
+    /// The id of a minion shows that host, even if it is offline. Any other target shows the
+    /// average and the maximum across the hosts that match. Times are in UTC.
+    Stats(stats::StatsArguments),
+    /// Create and destroy cloud instances, virtual machines and containers
+    #[command(subcommand)]
+    Machine(machine::MachineCommand),
+    /// Inspect, add, drain and remove masters, and manage their gateway for Salt's minions
+    #[command(subcommand)]
+    Cluster(cluster::ClusterCommand),
+    /// Show and change cluster settings
+    #[command(subcommand)]
+    Config(config::ConfigCommand),
+    /// Create and revoke API tokens, such as one for a CI job
+    #[command(subcommand)]
+    Token(token::TokenCommand),
+    /// Give permissions to the users and groups who sign in
+    #[command(subcommand)]
+    Access(access::AccessCommand),
+    /// Show who did what, from the audit log
     Audit(audit::AuditArguments),
 }
 
@@ -415,57 +374,26 @@ impl CliError {
 /// Runs a parsed command line, prints any error and returns the exit code of the process.
 ///
 /// `aliases` returns the definitions of the Salt-compatible commands, such as `salt-key`, for which
-/// `saltern man` also writes manual pages.
+/// `saltern generate man` also writes manual pages.
 pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dyn Entropy>) -> u8 {
-    let mut screen = Screen::standard(cli.global.output, cli.global.color);
-    let advice = cli.global.advice_when_denied();
-    let is_signing_in = matches!(cli.command, Command::Login(_));
+    let Cli { global, command } = cli;
+    let mut screen = global.screen();
+    let advice = global.advice_when_denied();
+    let is_signing_in = matches!(command, Command::Login(_));
 
-    // Reject global options that do not apply to the command, and otherwise run it.
-    let result = if cli.global.request_id.is_some() && !cli.command.takes_request_id() {
-        let message = "--request-id does not apply to this command, because it only retries \
-                       writes whose outcome was unknown; remove the option";
-        Err(CliError::Usage(message.into()))
-    } else if let Command::Asks(command) = cli.command {
-        // These commands run in an API session, which holds the screen until they finish.
-        match cli.global.client(entropy) {
-            Ok(client) => {
-                let mut session = Session::new(client, screen);
-                if cli.global.as_of {
-                    session.show_as_of();
-                }
-
-                let result = match cli.global.watch {
-                    None => command.run(&mut session).await,
-                    Some(interval) => {
-                        watch::run(command, interval, reparse_api_command, &mut session).await
-                    }
-                };
-                screen = session.into_screen();
-                result
-            }
-            Err(error) => Err(error),
+    let result = match (command.check_global_options(&global), command) {
+        (Err(error), _) => Err(error),
+        (Ok(()), Command::Generate(command)) => generate::run(command, aliases, &mut screen),
+        (Ok(()), Command::Asks(ApiCommand::Files(files::FilesCommand::Test(arguments)))) => {
+            migration::test(arguments, &mut screen).await
         }
-    } else if cli.global.as_of {
-        Err(CliError::Usage(
-            "--as-of does not apply to this command, because it does not show a single response \
-             from a master; remove the option"
-                .into(),
-        ))
-    } else if let (Command::Man { dir }, None) = (&cli.command, cli.global.watch) {
-        print_written_files(
-            manual::write(&[vec![Cli::command()], aliases()].concat(), dir),
-            dir,
-            &mut screen,
-        )
-    } else {
-        match cli.global.watch {
-            None => cli.command.run(&cli.global, &entropy, &mut screen).await,
+        (Ok(()), Command::Asks(command)) => command.run_in_session(&global, entropy).await,
+        (Ok(()), command) => match global.watch {
+            None => command.run(&global, &entropy, &mut screen).await,
             Some(interval) => {
-                watch::run_standalone(cli.command, interval, &cli.global, &entropy, &mut screen)
-                    .await
+                watch::run_standalone(command, interval, &global, &entropy, &mut screen).await
             }
-        }
+        },
     };
 
     // Print the error, unless the reader of the output has just closed the pipe.
@@ -483,6 +411,32 @@ pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dy
 }
 
 impl Command {
+    /// Fails with `Usage` for a global option that this command could not obey.
+    fn check_global_options(&self, global: &GlobalOptions) -> Result<(), CliError> {
+        let has_session = match self {
+            Self::Asks(ApiCommand::Files(files::FilesCommand::Test(_))) => false,
+            command => matches!(command, Self::Asks(_)),
+        };
+
+        let message = if global.request_id.is_some() && !(has_session && self.takes_request_id()) {
+            "--request-id does not apply to this command, because it only retries writes whose \
+             outcome was unknown; remove the option"
+        } else if global.request_id.is_some()
+            && matches!(self, Self::Asks(ApiCommand::Apply(apply)) if !apply.is_repeatable())
+        {
+            "--request-id repeats the same request, but this command would choose a plan again; \
+             pass the full id of the plan that it has shown"
+        } else if global.as_of && !has_session {
+            "--as-of does not apply to this command, because it does not show a single response \
+             from a master; remove the option"
+        } else if global.watch.is_some() && !watch::is_watchable(self) {
+            watch::NOT_WATCHABLE
+        } else {
+            return Ok(());
+        };
+        Err(CliError::Usage(message.into()))
+    }
+
     /// Returns whether the command sends a write with a request id, which `--request-id` can set to
     /// repeat the write safely.
     fn takes_request_id(&self) -> bool {
@@ -494,21 +448,15 @@ impl Command {
             ApiCommand::Files(files::FilesCommand::Push(_) | files::FilesCommand::Update)
         );
 
-        let is_read = watch::is_watchable(command)
+        let is_read = watch::is_watchable(self)
             || matches!(command, ApiCommand::Machine(command) if command.is_read_only())
+            || matches!(command, ApiCommand::Plan(arguments) if arguments.is_read_only())
             || matches!(
                 command,
-                ApiCommand::Top(_)
+                ApiCommand::Cluster(cluster::ClusterCommand::Top(_))
                     | ApiCommand::Rollout(rollout::RolloutCommand::Follow(_))
-                    | ApiCommand::Event(event::EventCommand::Watch { .. })
-                    | ApiCommand::Pillar(_)
-                    | ApiCommand::Preview(_)
-                    | ApiCommand::Access(
-                        access::AccessCommand::Export | access::AccessCommand::Check { .. }
-                    )
-                    | ApiCommand::Gateway(gateway::GatewayCommand::MinionConfig { .. })
+                    | ApiCommand::Event(event::EventCommand::Follow { .. })
                     | ApiCommand::Orchestration(orchestration::OrchestrationCommand::Follow(_))
-                    | ApiCommand::Secret(secret::SecretCommand::List)
             );
 
         // An installation has several writes for each host, and can simply be repeated.
@@ -525,64 +473,64 @@ impl Command {
     ) -> Result<u8, CliError> {
         let entropy = Arc::clone(entropy);
         match self {
-            Self::Completion { shell } => completion(shell, screen),
-            Self::Schemas { dir } => print_written_files(schema::write(&dir), &dir, screen),
+            Self::Ssh(command) => ssh::run(command, global, entropy, screen).await,
+            Self::Migrate(command) => migrate::run(command, global, entropy, screen).await,
+            Self::Doctor(arguments) => doctor::run(arguments, global, entropy, screen).await,
+            Self::Backup(command) => backup::run(command, global, entropy, screen).await,
+            Self::Drill(command) => drill::run(command, global, entropy, screen).await,
+            Self::Login(arguments) => login::log_in(arguments, global, entropy, screen).await,
+            Self::Logout => login::log_out(global, entropy, screen).await,
             Self::Demo(arguments) => {
                 crate::demo::run(arguments, global.output).await.map_err(CliError::Demo)
             }
-            Self::Login(arguments) => login::log_in(arguments, global, entropy, screen).await,
-            Self::Logout => login::log_out(global, entropy, screen).await,
-            Self::Doctor(arguments) => doctor::run(arguments, global, entropy, screen).await,
-            Self::Import(arguments) => import::run(arguments, global, entropy, screen).await,
-            Self::Assess(arguments) => migration::assess(arguments, screen).await,
-            Self::State(command) => migration::state(command, screen).await,
-            Self::Debug(command) => debug::run(command, global, entropy, screen).await,
-            Self::Snapshot(command) => snapshot::run(command, global, entropy, screen).await,
-            Self::Ssh(command) => ssh::run(command, global, entropy, screen).await,
-            Self::Drill(command) => drill::run(command, global, entropy, screen).await,
             // `main` runs these commands itself.
-            Self::Asks(_) | Self::Man { .. } => Ok(0),
+            Self::Asks(_) | Self::Generate(_) => Ok(0),
         }
     }
 }
 
 impl ApiCommand {
+    /// Opens an API session and runs the command in it, repeatedly if `--watch` says so.
+    async fn run_in_session(
+        self,
+        global: &GlobalOptions,
+        entropy: Arc<dyn Entropy>,
+    ) -> Result<u8, CliError> {
+        let mut session = Session::new(global.client(entropy)?, global.screen());
+        if global.as_of {
+            session.show_as_of();
+        }
+
+        match global.watch {
+            None => self.run(&mut session).await,
+            Some(interval) => watch::run(self, interval, reparse_api_command, &mut session).await,
+        }
+    }
+
     async fn run(self, session: &mut Session) -> Result<u8, CliError> {
         match self {
-            Self::Key(command) => key::run(command, session).await,
+            Self::Status(arguments) => status::run(arguments, session).await,
             Self::Run(arguments) => run::run(arguments, session).await,
-            Self::Saved(action) => saved_command::run(action, session).await,
-            Self::Runner(arguments) => runner::run(arguments, session).await,
-            Self::Orchestration(command) => orchestration::run(command, session).await,
-            Self::Machine(command) => machine::run(command, session).await,
-            Self::Preview(arguments) => preview::run(arguments, session).await,
-            Self::Plan(command) => plan::run(command, session).await,
-            Self::Rollout(command) => rollout::run(command, session).await,
-            Self::Dismiss(arguments) => dismiss::run(arguments, session).await,
+            Self::Plan(arguments) => plan::run(*arguments, session).await,
+            Self::Apply(arguments) => apply::run(*arguments, session).await,
             Self::Freeze(command) => freeze::run(command, session).await,
-            Self::Window(command) => automation::window::run(command, session).await,
-            Self::Enrolment(command) => enrolment::run(command, session).await,
-            Self::Gateway(command) => gateway::run(command, session).await,
+            Self::Minion(command) => minion::run(command, session).await,
             Self::Job(command) => job::run(command, session).await,
             Self::Files(command) => files::run(command, session).await,
-            Self::Mine(command) => mine::run(command, session).await,
-            Self::Minion(command) => minion::run(command, session).await,
+            Self::Rollout(command) => rollout::run(command, session).await,
+            Self::Orchestration(command) => orchestration::run(command, session).await,
+            Self::Automation(command) => automation::run(command, session).await,
+            Self::Event(command) => event::run(command, session).await,
+            Self::Runner(arguments) => runner::run(arguments, session).await,
+            Self::Pillar(command) => pillar::run(command, session).await,
+            Self::Secret(command) => secret::run(command, session).await,
+            Self::Key(command) => key::run(command, session).await,
+            Self::Stats(arguments) => stats::run(arguments, session).await,
+            Self::Machine(command) => machine::run(command, session).await,
             Self::Cluster(command) => cluster::run(command, session).await,
             Self::Config(command) => config::run(command, session).await,
-            Self::Stats(arguments) => stats::run(arguments, session).await,
-            Self::Top(arguments) => top::run(arguments, session).await,
-            Self::Event(command) => event::run(command, session).await,
-            Self::Automation(command) => automation::run(command, session).await,
-            Self::Reactor(command) => automation::run_reactor(command, session).await,
-            Self::Schedule(command) => automation::schedule::run(command, session).await,
-            Self::Beacon(command) => automation::minions::run_beacon(command, session).await,
-            Self::Returner(command) => automation::returner::run(command, session).await,
-            Self::Peer(automation::peer::PeerCommand::List) => automation::peer::run(session).await,
             Self::Token(command) => token::run(command, session).await,
             Self::Access(command) => access::run(command, session).await,
-            Self::Pillar(command) => pillar::run(command, session).await,
-            Self::Webhook(command) => webhook::run(command, session).await,
-            Self::Secret(command) => secret::run(command, session).await,
             Self::Audit(arguments) => audit::run(arguments, session).await,
         }
     }
@@ -601,28 +549,8 @@ fn reparse_api_command() -> Option<ApiCommand> {
     Some(command)
 }
 
-/// Prints the paths of `files`, which were written to `dir`, and returns exit code 0. If writing
-/// failed, returns that error with `dir` in its message.
-fn print_written_files(
-    files: io::Result<Vec<std::path::PathBuf>>,
-    dir: &std::path::Path,
-    screen: &mut Screen,
-) -> Result<u8, CliError> {
-    let with_dir = |error: io::Error| {
-        CliError::Output(io::Error::new(error.kind(), format!("{}: {error}", dir.display())))
-    };
-    for path in files.map_err(with_dir)? {
-        screen.write_data(&format!("{}\n", path.display()))?;
-    }
-    Ok(0)
-}
-
-fn completion(shell: clap_complete::Shell, screen: &mut Screen) -> Result<u8, CliError> {
-    let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), "saltern", &mut script);
-    screen.write_data(&String::from_utf8_lossy(&script))?;
-    Ok(0)
-}
-
 #[cfg(test)]
 mod tests;
+
+#[cfg(test)]
+mod rule_tests;

@@ -3,13 +3,15 @@
 //! An orchestration runs on the masters. These commands only start it and watch it, so it goes on
 //! when they exit or lose their master.
 
+use super::ids::{IdKind, JobRef};
+use super::lookup::PageOptions;
 use super::progress::{self, Ending, Followed};
 use super::{CliError, Session};
 use crate::output::highstate::Highstate;
 use crate::output::progress::{Frame, Mark, Row};
 use crate::output::style::sanitize;
 use crate::output::table::Table;
-use crate::output::{Format, Printable, document};
+use crate::output::{Format, List, Printable, document};
 use saltern_api_types::Answer;
 use saltern_api_types::endpoints::{
     Call, CallRunner, Endpoint, KillOrchestration, ListOrchestrations, PauseOrchestration,
@@ -44,17 +46,8 @@ pub enum OrchestrationCommand {
         /// List only orchestrations that have not ended
         #[arg(long)]
         active: bool,
-        /// The maximum number of orchestrations to list
-        #[arg(
-            long,
-            value_name = "N",
-            default_value_t = 50,
-            value_parser = clap::value_parser!(u32).range(1..=1000)
-        )]
-        limit: u32,
-        /// List only orchestrations older than this one; use it to get the next page
-        #[arg(long, value_name = "JID")]
-        before: Option<JobId>,
+        #[command(flatten)]
+        page: PageOptions,
     },
     /// Show the steps of an orchestration, and what it waits for
     #[command(after_help = "Example:\n  saltern orchestration show 20261123000630290107")]
@@ -85,8 +78,15 @@ pub enum OrchestrationCommand {
 /// The argument that selects one orchestration.
 #[derive(Debug, clap::Args)]
 pub struct Id {
-    /// The orchestration's id, as shown by `saltern orchestration list`
-    jid: JobId,
+    /// The orchestration: its id, the last six or more digits of its id, or `last`
+    #[arg(value_name = "ID")]
+    id: JobRef,
+}
+
+impl Id {
+    async fn resolve(&self, session: &mut Session) -> Result<JobId, CliError> {
+        self.id.resolve(IdKind::Orchestration, session).await
+    }
 }
 
 /// The arguments of `saltern orchestration start`.
@@ -96,7 +96,7 @@ pub struct StartArguments {
     #[arg(value_name = "SLS", required = true, value_parser = parse_name)]
     names: Vec<String>,
     /// The environment of the files [default: base]
-    #[arg(long, value_name = "NAME")]
+    #[arg(long = "env", value_name = "NAME")]
     saltenv: Option<String>,
     /// The environment of the pillar
     #[arg(long, value_name = "NAME")]
@@ -109,15 +109,15 @@ pub struct StartArguments {
     exclude: Option<String>,
     /// Make a dry run, which changes nothing
     #[arg(long)]
-    test: bool,
+    dry_run: bool,
     /// Print the orchestration's id instead of following it
     #[arg(long = "async")]
     is_async: bool,
 }
 
 impl OrchestrationCommand {
-    /// Returns whether `--watch` may repeat the command.
-    pub fn is_watchable(&self) -> bool {
+    /// Returns whether the command only reads and exits by itself.
+    pub fn is_read_only(&self) -> bool {
         matches!(self, Self::List { .. } | Self::Show(_) | Self::Result(_))
     }
 }
@@ -130,7 +130,7 @@ impl StartArguments {
             ("pillarenv", self.pillarenv.map(Value::from)),
             ("pillar", self.pillar),
             ("exclude", self.exclude.map(Value::from)),
-            ("test", self.test.then_some(Value::Bool(true))),
+            ("test", self.dry_run.then_some(Value::Bool(true))),
         ];
         let keywords: Map =
             options.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect();
@@ -147,7 +147,7 @@ impl StartArguments {
 /// Refuses the `NAME=VALUE` of `salt-run`, which would otherwise be taken for an SLS name.
 fn parse_name(text: &str) -> Result<String, &'static str> {
     if text.contains('=') {
-        return Err("this is not an SLS name; pass options as --pillar, --saltenv and so on");
+        return Err("this is not an SLS name; pass options as --pillar, --env and so on");
     }
     Ok(text.to_owned())
 }
@@ -163,28 +163,31 @@ fn parse_pillar(text: &str) -> Result<Value, &'static str> {
 pub async fn run(command: OrchestrationCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
         OrchestrationCommand::Start(arguments) => start(arguments, session).await,
-        OrchestrationCommand::List { active, limit, before } => {
-            list(active, limit, before, session).await
+        OrchestrationCommand::List { active, page } => list(active, page, session).await,
+        OrchestrationCommand::Show(id) => show(id.resolve(session).await?, session).await,
+        OrchestrationCommand::Follow(id) => follow(id.resolve(session).await?, session).await,
+        OrchestrationCommand::Result(id) => print_result(id.resolve(session).await?, session).await,
+        OrchestrationCommand::Pause(id) => {
+            change(PauseOrchestration { jid: id.resolve(session).await? }.into(), session).await
         }
-        OrchestrationCommand::Show(Id { jid }) => {
-            let response = session.client.send(ShowOrchestration { jid }).await?;
-            let now = response.as_of;
-            let view = session.unwrap_response(response)?;
-            session.screen.show(&ViewPage { view, now })?;
-            Ok(0)
+        OrchestrationCommand::Resume(id) => {
+            change(ResumeOrchestration { jid: id.resolve(session).await? }.into(), session).await
         }
-        OrchestrationCommand::Follow(Id { jid }) => follow(jid, session).await,
-        OrchestrationCommand::Result(Id { jid }) => print_result(jid, session).await,
-        OrchestrationCommand::Pause(Id { jid }) => {
-            change(PauseOrchestration { jid }.into(), session).await
-        }
-        OrchestrationCommand::Resume(Id { jid }) => {
-            change(ResumeOrchestration { jid }.into(), session).await
-        }
-        OrchestrationCommand::Kill(Id { jid }) => {
-            change(KillOrchestration { jid }.into(), session).await
+        OrchestrationCommand::Kill(id) => {
+            change(KillOrchestration { jid: id.resolve(session).await? }.into(), session).await
         }
     }
+}
+
+/// Prints the orchestration `jid`, and returns the exit code 0.
+///
+/// Fails if there is no such orchestration, the request fails, or output cannot be written.
+pub(super) async fn show(jid: JobId, session: &mut Session) -> Result<u8, CliError> {
+    let response = session.client.send(ShowOrchestration { jid }).await?;
+    let now = response.as_of;
+    let view = session.unwrap_response(response)?;
+    session.screen.show(&ViewPage { view, now })?;
+    Ok(0)
 }
 
 /// Follows orchestration `jid` until it has ended, and returns its result in Salt's form. Shows the
@@ -244,7 +247,7 @@ async fn follow(jid: JobId, session: &mut Session) -> Result<u8, CliError> {
 
     // People have just seen the steps in the progress display.
     let has_succeeded = view.summary.status == OrchestrationStatus::Succeeded;
-    if session.screen.format() != Format::Nested {
+    if session.screen.format() != Format::Text {
         session.screen.show(&ViewPage { now: view.summary.updated, view })?;
     } else if view.summary.finished_steps > 0 {
         let hint = format!("For the full results, run: saltern orchestration result {jid}");
@@ -265,17 +268,14 @@ async fn show_progress(
     progress::follow(jid, &hint, is_quiet, session).await
 }
 
-async fn list(
-    active: bool,
-    limit: u32,
-    before: Option<JobId>,
-    session: &mut Session,
-) -> Result<u8, CliError> {
-    let query = OrchestrationListQuery { limit: Some(limit as usize), before, active };
+async fn list(active: bool, page: PageOptions, session: &mut Session) -> Result<u8, CliError> {
+    let query = OrchestrationListQuery { limit: Some(page.limit()), before: page.before, active };
     let response = session.client.send(ListOrchestrations.query(&query)).await?;
-    let page = ListPage(session.unwrap_response(response)?);
-    session.screen.show_list(&page, "No orchestrations found.")?;
-    if let Some(next) = page.0.next {
+    let page: OrchestrationPage = session.unwrap_response(response)?;
+
+    let list = List::page(&page.orchestrations, summary_table(&page.orchestrations)).within(&page);
+    session.screen.show_list(&list, "No orchestrations found.")?;
+    if let Some(next) = page.next {
         session.screen.note(&format!("To list older orchestrations, add --before {next}"))?;
     }
     Ok(0)
@@ -403,13 +403,12 @@ fn status_notes(summary: &OrchestrationSummary) -> Vec<String> {
 /// Returns a table with one row for each orchestration.
 fn summary_table(summaries: &[OrchestrationSummary]) -> Table {
     let mut table =
-        Table::new(&["JID", "STARTED", "NAME", "STATUS", "STEPS", "CURRENT STEP", "STARTED BY"]);
+        Table::new(&["ID", "STARTED", "NAME", "STATUS", "STEPS", "CURRENT STEP", "STARTED BY"]);
     for summary in summaries {
         let blocked = if summary.blocked.is_some() { " (blocked)" } else { "" };
         table.row([
             summary.jid.to_string(),
-            // The first 19 characters are the time without fractions of a second.
-            format!("{:.19}Z", summary.started.to_string()),
+            summary.started.to_the_second(),
             summary.name_text(),
             format!("{}{blocked}", summary.status.as_str()),
             summary.steps_text(),
@@ -428,7 +427,7 @@ impl Printable for Started {
         json!({"jid": self.0})
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         format!("{}\n", self.0)
     }
 
@@ -436,27 +435,6 @@ impl Printable for Started {
         let mut table = Table::new(&["JID"]);
         table.row([self.0.to_string()]);
         table
-    }
-}
-
-/// One page of the list of orchestrations, for printing.
-struct ListPage(OrchestrationPage);
-
-impl Printable for ListPage {
-    fn document(&self) -> Value {
-        document(&self.0)
-    }
-
-    fn lines(&self) -> Vec<Value> {
-        self.0.orchestrations.iter().map(document).collect()
-    }
-
-    fn nested(&self) -> String {
-        if self.0.orchestrations.is_empty() { String::new() } else { self.table().text() }
-    }
-
-    fn table(&self) -> Table {
-        summary_table(&self.0.orchestrations)
     }
 }
 
@@ -472,7 +450,7 @@ impl Printable for ViewPage {
         document(&self.view)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let summary = &self.view.summary;
         let mut frame = self.view.frame(self.now);
         if !self.view.has_ended() {
@@ -512,7 +490,7 @@ impl Printable for ChangePage {
         document(&self.0)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let OrchestrationSummary { jid, status, .. } = &self.0;
         format!("Orchestration {jid}: {}. Steps: {}.\n", status.as_str(), self.0.steps_text())
     }
@@ -530,7 +508,7 @@ impl Printable for ResultPage {
         self.0.clone()
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         result_text(&self.0)
     }
 

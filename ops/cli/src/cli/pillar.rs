@@ -82,7 +82,7 @@ impl Printable for PillarOutput {
         self.pillar.clone()
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         nested::entry(self.minion.as_str(), &self.pillar, nested::SALT)
     }
 
@@ -111,7 +111,7 @@ impl Printable for PillarExplanation {
         document(&self.view)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let line = |PillarOrigin { environment, location, source, via, value }: &PillarOrigin| {
             let location = location_in(location, source.as_deref());
             let via = via.join(", ");

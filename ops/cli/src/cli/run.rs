@@ -2,7 +2,7 @@
 //! minion that did not return. [`super::submission`] has the steps that it shares with `salt`.
 
 use super::duration::parse as parse_duration;
-use super::follow::TIMEOUT_SECONDS_MAX;
+use super::follow::TimeoutOption;
 use super::submission::{self, JobReporter, WaitEnd, WaitOptions};
 use super::tally::Tally;
 use super::target::TargetOptions;
@@ -58,23 +58,11 @@ pub struct RunArguments {
     /// Print the job id and exit without waiting for returns
     #[arg(long = "async")]
     no_wait: bool,
-    /// Stop waiting after this many seconds without a new return, unless a minion is still running
-    /// the job
-    #[arg(
-        short,
-        long,
-        value_name = "SECONDS",
-        default_value_t = 15,
-        value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_SECONDS_MAX)
-    )]
-    timeout: u64,
-    /// How long minions can accept the job before it expires, for example 90s or 1h [default: the
-    /// cluster setting job_ttl_ms]
+    #[command(flatten)]
+    waiting: TimeoutOption,
+    /// Keep the job open this long for offline minions, for example 90s or 7d [default: the cluster
+    /// setting job_ttl_ms]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    ttl: Option<Duration>,
-    /// Keep the job open this long for offline minions, for example 7d. This is another name for
-    /// --ttl
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration, conflicts_with = "ttl")]
     queue: Option<Duration>,
     /// Run on this many minions at a time: a number, or a percentage such as 10%. The batch
     /// continues if this command exits
@@ -97,7 +85,7 @@ pub struct RunArguments {
     /// output
     #[arg(short, long)]
     follow: bool,
-    /// Also write the returns to these returners, separated by commas; see `saltern returner list`
+    /// Also write the returns to these returners, separated by commas
     #[arg(long = "return", value_name = "RETURNER", value_delimiter = ',')]
     returners: Vec<String>,
     /// Print a summary at the end
@@ -146,7 +134,7 @@ impl RunArguments {
             arguments: Vec::new(),
             keywords: Map::new(),
             raw_arguments: self.arguments.clone(),
-            ttl_ms: self.ttl.or(self.queue).map(cast::millis),
+            ttl_ms: self.queue.map(cast::millis),
             batch: self.batch.map(|size| Batch {
                 size,
                 wait_ms: self.batch_wait.map_or(0, cast::millis),
@@ -177,9 +165,9 @@ pub async fn run(mut arguments: RunArguments, session: &mut Session) -> Result<u
 
 /// Fails if options for showing states are combined with a format that cannot obey them.
 pub(super) fn check_state_options(states: Highstate, format: Format) -> Result<(), CliError> {
-    if states != Highstate::default() && format != Format::Nested {
+    if states != Highstate::default() && format != Format::Text {
         return Err(CliError::Usage(
-            "options such as --state-output apply only to the nested format; remove them, or \
+            "options such as --state-output apply only to the text format; remove them, or \
              remove --output"
                 .into(),
         ));
@@ -188,16 +176,17 @@ pub(super) fn check_state_options(states: Highstate, format: Format) -> Result<(
 }
 
 /// Submits a prepared request, and goes on as [`run`] does with its default options. `no_wait` and
-/// `timeout`, in seconds, stand for `--async` and `--timeout`.
+/// `timeout` stand for `--async` and `--timeout`.
 pub(super) async fn run_request(
     submit: SubmitJobRequest,
     no_wait: bool,
-    timeout: u64,
+    timeout: Duration,
     session: &mut Session,
 ) -> Result<u8, CliError> {
     let follow = submit.follow;
     let defaults = RunArguments::with_defaults(&submit.function)?;
-    let arguments = RunArguments { no_wait, timeout, follow, at_end: follow, ..defaults };
+    let waiting = TimeoutOption { timeout };
+    let arguments = RunArguments { no_wait, waiting, follow, at_end: follow, ..defaults };
     submit_and_report(&arguments, submit, session).await
 }
 
@@ -206,11 +195,12 @@ pub(super) async fn run_request(
 pub(super) async fn run_batch(
     submit: SubmitJobRequest,
     no_wait: bool,
-    timeout: u64,
+    timeout: Duration,
     session: &mut Session,
 ) -> Result<u8, CliError> {
     let defaults = RunArguments::with_defaults(&submit.function)?;
-    let arguments = RunArguments { no_wait, timeout, verbose: true, summary: true, ..defaults };
+    let waiting = TimeoutOption { timeout };
+    let arguments = RunArguments { no_wait, waiting, verbose: true, summary: true, ..defaults };
     submit_and_report(&arguments, submit, session).await
 }
 
@@ -221,7 +211,7 @@ async fn submit_and_report(
     submit: SubmitJobRequest,
     session: &mut Session,
 ) -> Result<u8, CliError> {
-    let timeout = Duration::from_secs(arguments.timeout);
+    let timeout = arguments.waiting.timeout;
     session.client.set_deadline(timeout);
 
     let options = WaitOptions {
@@ -312,7 +302,7 @@ fn show_return(
     }
 
     match session.screen.format() {
-        Format::Nested => {
+        Format::Text => {
             session.screen.write_data(&nested_return(tally, minion, arguments.states))?
         }
         Format::Ndjson => {
@@ -354,7 +344,7 @@ fn print_final_report(
     // missing minions remain.
     match session.screen.format() {
         Format::Json | Format::Yaml | Format::Table => session.screen.show(&output)?,
-        Format::Nested => {
+        Format::Text => {
             if arguments.at_end {
                 session.screen.show(&output)?;
             } else {
@@ -461,7 +451,7 @@ impl Printable for JobOutput<'_> {
         returned.chain(self.tally.missing().iter().map(missing_line)).collect()
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let returned = self
             .tally
             .returns()
@@ -520,7 +510,7 @@ impl Printable for AsyncJobOutput<'_> {
         })
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         format!("Executed command with job ID: {}\n", self.submitted.jid)
     }
 

@@ -238,7 +238,7 @@ impl Printable for Returned {
         self.0.clone()
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         if self.0["outputter"] == "highstate" {
             return orchestration::result_text(&self.0);
         }

@@ -4,16 +4,14 @@
 
 use super::minion::label::parse_label;
 use super::{CliError, Session};
+use crate::output::List;
 use crate::output::table::Table;
-use crate::output::{Printable, document, nested};
 use saltern_api_types::endpoints::{DeleteSecret, Endpoint, ListSecrets, StoreSecret};
-use saltern_api_types::pillar::{SecretName, SetSecret};
+use saltern_api_types::pillar::SetSecret;
 use saltern_model::secret::{SecretReaders, SecretRecord};
 use saltern_system::terminal::prompt_secret;
-use saltern_wire::Value;
 use saltern_wire::limits::SECRET_BYTES_MAX;
 use saltern_wire::pillar::check_secret;
-use serde_json::json;
 use std::io::{self, IsTerminal, Read};
 
 /// The subcommands of `saltern secret`.
@@ -34,7 +32,7 @@ pub enum SecretCommand {
                             stage=prod")]
     Give(SecretArguments),
     /// List secrets, without their values
-    #[command(after_help = "Example:\n  saltern secret list -o table")]
+    #[command(after_help = "Example:\n  saltern secret list")]
     List,
     /// Delete a secret
     ///
@@ -43,10 +41,14 @@ pub enum SecretCommand {
     Delete {
         /// The name of the secret
         name: String,
-        /// Do not ask for confirmation
-        #[arg(long, short = 'y')]
-        yes: bool,
     },
+}
+
+impl SecretCommand {
+    /// Returns whether the command only reads, and exits by itself.
+    pub fn is_read_only(&self) -> bool {
+        matches!(self, Self::List)
+    }
 }
 
 /// Arguments that name a secret and select the minions that may read it.
@@ -106,16 +108,14 @@ pub async fn run(command: SecretCommand, session: &mut Session) -> Result<u8, Cl
         }
         SecretCommand::List => {
             let response = session.client.send(ListSecrets).await?;
-            let secrets = session.unwrap_response(response)?;
+            let secrets: Vec<SecretRecord> = session.unwrap_response(response)?;
             let if_empty = "There are no secrets. Store one with `saltern secret set`.";
-            session.screen.show_list(&Secrets(secrets), if_empty)?;
+            session.screen.show_list(&secret_list(&secrets), if_empty)?;
         }
-        SecretCommand::Delete { name, yes } => {
-            if !yes {
-                session.confirm(&format!("This permanently deletes the secret {name}."))?;
-            }
-            let response = session.client.send(DeleteSecret.body(&SecretName { name })).await?;
-            let SecretName { name } = session.unwrap_response(response)?;
+        SecretCommand::Delete { name } => {
+            session.confirm(&format!("This permanently deletes the secret {name}."))?;
+            let response = session.client.send(DeleteSecret { name }).await?;
+            let name: String = session.unwrap_response(response)?;
             session.screen.note(&format!("Deleted secret {name}."))?;
         }
     }
@@ -127,7 +127,7 @@ pub async fn run(command: SecretCommand, session: &mut Session) -> Result<u8, Cl
 async fn update_secret(request: SetSecret, session: &mut Session) -> Result<(), CliError> {
     let response = session.client.send(StoreSecret.body(&request)).await?;
     let secret = session.unwrap_response(response)?;
-    Ok(session.screen.show(&Secrets(vec![secret]))?)
+    Ok(session.screen.show(&secret_list(&[secret]))?)
 }
 
 /// Reads the value of the secret `name` from standard input, with a prompt if that is a terminal.
@@ -154,34 +154,11 @@ pub(super) fn read_value(name: &str) -> Result<String, CliError> {
     Ok(value.to_owned())
 }
 
-/// The records of secrets to print. They contain no values.
-struct Secrets(Vec<SecretRecord>);
-
-impl Printable for Secrets {
-    fn document(&self) -> Value {
-        document(&self.0)
+/// Builds the list of `secrets`. Their records contain no values.
+fn secret_list(secrets: &[SecretRecord]) -> List {
+    let mut table = Table::new(&["NAME", "GIVEN TO", "SET", "BY"]);
+    for SecretRecord { name, readers, set, by } in secrets {
+        table.row([name.clone(), readers.to_string(), set.to_the_second(), by.clone()]);
     }
-
-    fn lines(&self) -> Vec<Value> {
-        self.0.iter().map(document).collect()
-    }
-
-    fn nested(&self) -> String {
-        let entry = |SecretRecord { name, readers, set, by }: &SecretRecord| {
-            nested::entry(
-                name,
-                &json!({ "given to": readers.to_string(), "set": format!("{set} by {by}") }),
-                nested::ORDERED,
-            )
-        };
-        self.0.iter().map(entry).collect()
-    }
-
-    fn table(&self) -> Table {
-        let mut table = Table::new(&["NAME", "GIVEN TO", "SET", "BY"]);
-        for SecretRecord { name, readers, set, by } in &self.0 {
-            table.row([name.clone(), readers.to_string(), set.to_string(), by.clone()]);
-        }
-        table
-    }
+    List::new(secrets, table)
 }

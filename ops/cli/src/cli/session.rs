@@ -72,15 +72,15 @@ impl Session {
         }
 
         if self.shows_as_of {
-            let Answer { revision, as_of, stale_ms, master, .. } = &response;
+            let Answer { log_index, as_of, stale_ms, master, .. } = &response;
             if self.screen.format().is_human_readable() {
                 let age =
                     stale_ms.map_or_else(|| "current".into(), |ms| format!("{} s old", ms / 1_000));
                 self.screen
-                    .note(&format!("as of {as_of}, log index {revision}, from {master}: {age}"))?;
+                    .note(&format!("as of {as_of}, log index {log_index}, from {master}: {age}"))?;
             }
             self.screen.set_freshness_stamp(json!({
-                "revision": revision,
+                "log_index": log_index,
                 "as_of": as_of,
                 "stale_ms": stale_ms,
                 "master": master
@@ -98,11 +98,15 @@ impl Session {
         Ok(())
     }
 
-    /// Asks the operator to confirm `question` on the terminal.
+    /// Asks the operator to confirm `question` on the terminal, unless `--yes` was passed.
     ///
     /// Fails with `Declined` unless the operator types `y` or `yes`, and with `Usage` if standard
     /// input is not a terminal.
     pub fn confirm(&mut self, question: &str) -> Result<(), CliError> {
+        if self.screen.assumes_yes() {
+            return Ok(());
+        }
+
         let stdin = std::io::stdin();
         if !stdin.is_terminal() {
             let message = format!(

@@ -365,7 +365,10 @@ mod tests {
             TallyUpdate::Returned(id("web-a"))
         );
         assert!(tally.is_settled() && tally.missing().is_empty());
-        assert_eq!(tally.handle_event(JobEvent::Done { revision: LogIndex(9) }), TallyUpdate::Done);
+        assert_eq!(
+            tally.handle_event(JobEvent::Done { log_index: LogIndex(9) }),
+            TallyUpdate::Done
+        );
         assert_eq!(tally.exit_code(), 1);
     }
 

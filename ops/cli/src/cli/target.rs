@@ -50,6 +50,17 @@ impl TargetOptions {
         self.pillar
     }
 
+    /// Builds a target like [`Self::target`], or returns `None` if there is no `expression`.
+    ///
+    /// Also fails with `Usage` if an option was given without an expression.
+    pub fn optional_target(&self, expression: Option<String>) -> Result<Option<Target>, CliError> {
+        if expression.is_none() && *self != Self::default() {
+            let message = "a target option needs a target; add one, or remove the option";
+            return Err(CliError::Usage(message.into()));
+        }
+        expression.map(|expression| self.target(expression)).transpose()
+    }
+
     /// Builds a target of the selected kind from `expression`.
     ///
     /// Fails with `Usage` if the expression is invalid, so that a mistake is never sent to a

@@ -2,11 +2,11 @@
 
 use super::{CliError, Session};
 use crate::output::table::Table;
-use crate::output::{Format, Printable, document, nested};
+use crate::output::{Format, List, Printable, document, nested};
 use saltern_api_types::endpoints::{CreateToken, Endpoint, ListTokens, RevokeToken, ShowCaller};
 use saltern_api_types::{ClientToken, NewToken, TokenRequest, WhoAmI};
 use saltern_model::access::{ApiToken, CallPattern, Role, TokenRecord};
-use saltern_wire::{Value, cast};
+use saltern_wire::{LogicalTime, Value, cast};
 use std::time::Duration;
 
 /// The subcommands of `saltern token`.
@@ -57,8 +57,8 @@ pub enum TokenCommand {
         /// Runners that only read need no permission
         #[arg(long = "runner", value_name = "GLOB")]
         runners: Vec<String>,
-        /// Allow an operator token to plan, create, adopt and start the machines whose names match
-        /// this glob; may be repeated
+        /// Allow an operator token to plan, create, record and start the machines whose names
+        /// match this glob; may be repeated
         #[arg(long = "create-machine", value_name = "GLOB")]
         create_machines: Vec<String>,
         /// Allow an operator token to destroy, prune, forget and stop the machines whose names
@@ -75,7 +75,7 @@ pub enum TokenCommand {
         ttl: Duration,
     },
     /// List the API tokens, without their secrets
-    #[command(after_help = "Example:\n  saltern token list -o table")]
+    #[command(after_help = "Example:\n  saltern token list")]
     List,
     /// Revoke an API token immediately
     #[command(after_help = "Example:\n  saltern token revoke ci")]
@@ -86,6 +86,13 @@ pub enum TokenCommand {
     /// Show who you are authenticated as, and your permissions
     #[command(after_help = "Example:\n  saltern token whoami")]
     Whoami,
+}
+
+impl TokenCommand {
+    /// Returns whether the command only reads, and exits by itself.
+    pub fn is_read_only(&self) -> bool {
+        matches!(self, Self::List | Self::Whoami)
+    }
 }
 
 /// Runs a `saltern token` subcommand and returns the exit code 0.
@@ -132,12 +139,12 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
             let response = session.client.send(CreateToken.body(&body)).await?;
             let created: NewToken = session.unwrap_response(response)?;
             let name = created.record.name.clone();
-            let expires = created.record.expires;
+            let expires = created.record.expires.to_the_second();
             session
                 .screen
                 .show(&CreatedTokenOutput(NewToken { token: Some(token.text()), ..created }))?;
 
-            if session.screen.format() == Format::Nested {
+            if session.screen.format() == Format::Text {
                 session.screen.note(&format!(
                     "Created token {name}, which expires at {expires}. It is shown only once: \
                      save it in a file with mode 0600, and pass that file with --token-file."
@@ -148,13 +155,13 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
             let response = session.client.send(ListTokens).await?;
             let tokens: Vec<TokenRecord> = session.unwrap_response(response)?;
             let if_empty = "There are no API tokens. Create one with `saltern token create`.";
-            session.screen.show_list(&Tokens(tokens), if_empty)?;
+            session.screen.show_list(&token_list(&tokens), if_empty)?;
         }
         TokenCommand::Revoke { token } => {
             let response = session.client.send(RevokeToken { id: token }).await?;
             let revoked: TokenRecord = session.unwrap_response(response)?;
             session.screen.note(&format!("Revoked token {} ({}).", revoked.name, revoked.id))?;
-            session.screen.show(&Tokens(vec![revoked]))?;
+            session.screen.show(&token_list(&[revoked]))?;
         }
         TokenCommand::Whoami => {
             let response = session.client.send(ShowCaller).await?;
@@ -174,60 +181,35 @@ impl Printable for CreatedTokenOutput {
         document(&self.0)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         format!("{}\n", self.0.token.as_deref().unwrap_or_default())
     }
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["TOKEN", "NAME", "EXPIRES"]);
         let token = self.0.token.clone().unwrap_or_default();
-        table.row([token, self.0.record.name.clone(), self.0.record.expires.to_string()]);
+        table.row([token, self.0.record.name.clone(), self.0.record.expires.to_the_second()]);
         table
     }
 }
 
-struct Tokens(Vec<TokenRecord>);
-
-impl Printable for Tokens {
-    fn document(&self) -> Value {
-        document(&self.0)
+fn token_list(tokens: &[TokenRecord]) -> List {
+    let mut table =
+        Table::new(&["NAME", "ID", "ROLE", "FUNCTIONS", "TARGETS", "EXPIRES", "CREATED BY"])
+            .with_wide_column("FUNCTIONS")
+            .with_wide_column("TARGETS");
+    for TokenRecord { id, name, grant, created_by, expires, .. } in tokens {
+        table.row([
+            name.clone(),
+            id.to_string(),
+            grant.role.to_string(),
+            grant.permissions().join(","),
+            grant.all_targets().join(","),
+            expires.to_the_second(),
+            created_by.clone(),
+        ]);
     }
-
-    fn lines(&self) -> Vec<Value> {
-        self.0.iter().map(document).collect()
-    }
-
-    fn nested(&self) -> String {
-        let entry = |token: &TokenRecord| {
-            let mut fields = document(token);
-            fields["created"] = token.created.to_string().into();
-            fields["expires"] = token.expires.to_string().into();
-            (token.name.clone(), fields)
-        };
-        let by_name = self.0.iter().map(entry).collect();
-        nested::text(&Value::Object(by_name), nested::SALT)
-    }
-
-    fn table(&self) -> Table {
-        let mut table =
-            Table::new(&["NAME", "ID", "ROLE", "FUNCTIONS", "TARGETS", "EXPIRES", "CREATED BY"]);
-        for TokenRecord { id, name, grant, created_by, expires, .. } in &self.0 {
-            let functions = grant.permissions().join(",");
-            let targets = grant.all_targets().join(",");
-            let role = grant.role.to_string();
-            table.row([
-                name.clone(),
-                id.to_string(),
-                role,
-                functions,
-                targets,
-                expires.to_string(),
-                created_by.clone(),
-            ]);
-        }
-
-        table
-    }
+    List::new(tokens, table)
 }
 
 /// The output of `token whoami`.
@@ -238,10 +220,10 @@ impl Printable for WhoAmIOutput {
         document(&self.0)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let mut fields = self.document();
         if let Some(expires) = self.0.expires {
-            fields["expires"] = expires.to_string().into();
+            fields["expires"] = expires.to_the_second().into();
         }
         nested::text(&fields, nested::SALT)
     }
@@ -249,7 +231,7 @@ impl Printable for WhoAmIOutput {
     fn table(&self) -> Table {
         let mut table = Table::new(&["NAME", "ROLE", "FUNCTIONS", "TARGETS", "EXPIRES"]);
         let WhoAmI { name, grant, expires, .. } = &self.0;
-        let expires = expires.map(|expires| expires.to_string()).unwrap_or_default();
+        let expires = expires.map(LogicalTime::to_the_second).unwrap_or_default();
         let functions = grant.permissions().join(",");
         let targets = grant.all_targets().join(",");
         table.row([name.clone(), grant.role.to_string(), functions, targets, expires]);

@@ -4,13 +4,7 @@
 //! appended: JSON and YAML as consecutive documents (YAML separated by `---`), and ndjson as
 //! further lines.
 
-use super::cluster::ClusterCommand;
-use super::config::ConfigCommand;
 use super::drill::DrillCommand;
-use super::job::JobCommand;
-use super::key::KeyCommand;
-use super::minion::MinionCommand;
-use super::token::TokenCommand;
 use super::{ApiCommand, CliError, Command, GlobalOptions, Session};
 use crate::output::{Format, Screen};
 use crate::termination::termination_signal;
@@ -25,85 +19,48 @@ use tokio::time::sleep;
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 
 /// The error message for a command that `--watch` cannot repeat.
-const NOT_WATCHABLE: &str = "--watch cannot repeat this command; it works only with read-only \
-                             commands that exit, such as list, show, get, status, forecast, why, \
-                             audit, doctor, drill plan and drill report";
+pub(super) const NOT_WATCHABLE: &str = "--watch cannot repeat this command; it works only with \
+                             read-only commands that exit, such as list, show, get, status, \
+                             forecast, why, audit, doctor, drill plan and drill report";
 
-/// Returns whether `--watch` may repeat `command`, one of the commands that use a shared `Session`.
-/// It may if the command only reads and exits by itself.
-pub(super) fn is_watchable(command: &ApiCommand) -> bool {
-    if let ApiCommand::Files(command) = command {
-        return command.is_read_only();
-    }
-    if let ApiCommand::Rollout(command) = command {
-        return command.is_read_only();
-    }
-    if let ApiCommand::Automation(command) = command {
-        return command.is_read_only();
-    }
-    if let ApiCommand::Orchestration(command) = command {
-        return command.is_watchable();
-    }
-    if let ApiCommand::Machine(command) = command {
-        return command.is_watchable();
-    }
-    if let ApiCommand::Schedule(command) = command {
-        return command.is_read_only();
-    }
-    if let ApiCommand::Reactor(command) = command {
-        return command.is_read_only();
-    }
-
-    matches!(
-        command,
-        ApiCommand::Mine(_)
-            | ApiCommand::Stats(_)
-            | ApiCommand::Returner(_)
-            | ApiCommand::Peer(_)
-            | ApiCommand::Event(
-                super::event::EventCommand::List(_) | super::event::EventCommand::Why { .. }
-            )
-            | ApiCommand::Webhook(super::webhook::WebhookCommand::List)
-            | ApiCommand::Saved(super::saved_command::SavedCommandAction::List)
-            | ApiCommand::Audit(_)
-            | ApiCommand::Gateway(super::gateway::GatewayCommand::Status)
-            | ApiCommand::Freeze(super::freeze::FreezeCommand::Freezes { .. })
-            | ApiCommand::Enrolment(super::enrolment::EnrolmentCommand::List)
-            | ApiCommand::Key(KeyCommand::List { .. } | KeyCommand::Show(_))
-            | ApiCommand::Job(
-                JobCommand::List { .. }
-                    | JobCommand::Active
-                    | JobCommand::Show { .. }
-                    | JobCommand::Why { .. }
-            )
-            | ApiCommand::Minion(
-                MinionCommand::List { .. }
-                    | MinionCommand::Inventory(_)
-                    | MinionCommand::Runs { .. }
-                    | MinionCommand::Revisions(_)
-                    | MinionCommand::GrainChanges { .. }
-                    | MinionCommand::Show { .. }
-            )
-            | ApiCommand::Cluster(
-                ClusterCommand::Status
-                    | ClusterCommand::Forecast { .. }
-                    | ClusterCommand::RotateSecrets { show: true, .. }
-            )
-            | ApiCommand::Config(ConfigCommand::Get { .. })
-            | ApiCommand::Token(TokenCommand::List | TokenCommand::Whoami)
-    )
-}
-
-/// Returns whether `--watch` may repeat `command`, one of the commands that create their own API
-/// client.
+/// Returns whether `--watch` may repeat `command`.
 ///
-/// The command must only read, and its result must be able to change. This excludes the commands
-/// that read a backup archive or list the built-in failure scenarios.
-pub(super) fn is_watchable_standalone(command: &Command) -> bool {
-    matches!(
-        command,
-        Command::Doctor(_) | Command::Drill(DrillCommand::Plan(_) | DrillCommand::Report { .. })
-    )
+/// The command must only read and exit by itself, and its result must be able to change. This
+/// excludes the commands that read a backup or list the built-in failure scenarios.
+pub(super) fn is_watchable(command: &Command) -> bool {
+    let Command::Asks(command) = command else {
+        return matches!(command, Command::Doctor(arguments) if arguments.is_read_only())
+            || matches!(
+                command,
+                Command::Drill(DrillCommand::Plan(_) | DrillCommand::Report { .. })
+            );
+    };
+
+    match command {
+        ApiCommand::Status(_)
+        | ApiCommand::Pillar(_)
+        | ApiCommand::Stats(_)
+        | ApiCommand::Audit(_) => true,
+        ApiCommand::Run(_)
+        | ApiCommand::Plan(_)
+        | ApiCommand::Apply(_)
+        | ApiCommand::Freeze(_)
+        | ApiCommand::Runner(_) => false,
+        ApiCommand::Minion(command) => command.is_read_only(),
+        ApiCommand::Job(command) => command.is_read_only(),
+        ApiCommand::Files(command) => command.is_read_only(),
+        ApiCommand::Rollout(command) => command.is_read_only(),
+        ApiCommand::Orchestration(command) => command.is_read_only(),
+        ApiCommand::Automation(command) => command.is_read_only(),
+        ApiCommand::Event(command) => command.is_read_only(),
+        ApiCommand::Secret(command) => command.is_read_only(),
+        ApiCommand::Key(command) => command.is_read_only(),
+        ApiCommand::Machine(command) => command.is_watchable(),
+        ApiCommand::Cluster(command) => command.is_read_only(),
+        ApiCommand::Config(command) => command.is_read_only(),
+        ApiCommand::Token(command) => command.is_read_only(),
+        ApiCommand::Access(command) => command.is_read_only(),
+    }
 }
 
 /// Runs a read-only `command` repeatedly until Ctrl-C, pausing for `interval` between runs.
@@ -111,17 +68,13 @@ pub(super) fn is_watchable_standalone(command: &Command) -> bool {
 /// Each run consumes the command, so `reparse` must supply a new copy. If it returns `None`, the
 /// loop ends.
 ///
-/// Fails with `Usage` if the command cannot be watched.
+/// Fails if the command fails for another reason than a request.
 pub(super) async fn run(
     command: ApiCommand,
     interval: Duration,
     reparse: impl Fn() -> Option<ApiCommand>,
     session: &mut Session,
 ) -> Result<u8, CliError> {
-    if !is_watchable(&command) {
-        return Err(CliError::Usage(NOT_WATCHABLE.into()));
-    }
-
     let mut next = Some(command);
     repeat(interval, session, async |session| match next.take().or_else(&reparse) {
         Some(command) => command.run(session).await.map(Some),
@@ -133,7 +86,7 @@ pub(super) async fn run(
 /// Runs a read-only `command` that creates its own API client, such as `doctor`, repeatedly until
 /// Ctrl-C. Pauses for `interval` between runs.
 ///
-/// Fails with `Usage` if the command cannot be watched.
+/// Fails if the command fails for another reason than a request.
 pub(super) async fn run_standalone(
     command: Command,
     interval: Duration,
@@ -141,10 +94,6 @@ pub(super) async fn run_standalone(
     entropy: &Arc<dyn Entropy>,
     screen: &mut Screen,
 ) -> Result<u8, CliError> {
-    if !is_watchable_standalone(&command) {
-        return Err(CliError::Usage(NOT_WATCHABLE.into()));
-    }
-
     let mut next = Some(command);
     repeat(interval, screen, async |screen| match next.take().or_else(super::reparse_command) {
         Some(command) => command.run(global, entropy, screen).await.map(Some),
@@ -208,8 +157,7 @@ mod tests {
     use super::*;
     use clap::Parser;
 
-    /// `--watch` repeats a command, so it accepts only commands that read. `Command::Asks` holds
-    /// the commands that run in an API session.
+    /// `--watch` repeats a command, so it accepts only commands that read.
     #[test]
     fn only_read_only_commands_can_be_watched() {
         let can_be_watched = |line: &str| {
@@ -217,22 +165,19 @@ mod tests {
             let command = Cli::try_parse_from(arguments)
                 .unwrap_or_else(|error| panic!("{line}: {error}"))
                 .command;
-            if let Command::Asks(command) = &command {
-                is_watchable(command)
-            } else {
-                is_watchable_standalone(&command)
-            }
+            is_watchable(&command)
         };
 
         // These commands only read, and their results can change.
         for line in [
+            "status",
             "key list",
             "key show *",
             "job list",
-            "job active",
+            "job list --active",
             "job show 20261123000630290107",
             "job why 20261123000630290107 web-1",
-            "mine get * test.ping",
+            "minion mine * test.ping",
             "minion list",
             "minion show web-1",
             "cluster status",
@@ -258,12 +203,12 @@ mod tests {
             "cluster rotate-secrets --yes",
             "cluster join-token",
             "config set drills_allowed true",
-            "event watch",
-            "top",
+            "event follow",
+            "cluster top",
             "drill list",
             "drill run leader-crash",
-            "snapshot save x",
-            "debug bundle x",
+            "backup save x",
+            "doctor --bundle x",
         ] {
             assert!(!can_be_watched(line), "{line}");
         }

@@ -1,10 +1,11 @@
-//! `saltern webhook create|list|delete`: manages the webhooks that turn HTTP requests into events.
+//! `saltern event webhook create|list|delete`: manages the webhooks that turn HTTP requests into
+//! events.
 //!
 //! A generated secret is printed once. No master ever returns a secret.
 
 use super::{CliError, Session};
 use crate::output::table::Table;
-use crate::output::{Printable, document, nested};
+use crate::output::{List, Printable, document, nested};
 use saltern_api_types::endpoints::{CreateWebhook, DeleteWebhook, Endpoint, ListWebhooks};
 use saltern_api_types::event::CreateWebhookRequest;
 use saltern_model::webhook::{Webhook, WebhookKind};
@@ -13,15 +14,15 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::json;
 
-/// The subcommands of `saltern webhook`.
+/// The subcommands of `saltern event webhook`.
 #[derive(Debug, clap::Subcommand)]
 pub enum WebhookCommand {
     /// Create a webhook, and print its secret
     ///
     /// Each authenticated POST request to /hook/NAME on any master then becomes an event. The
     /// secret is printed only this once.
-    #[command(after_help = "Example:\n  saltern webhook create shop --kind github --tag-prefix \
-                            salt/github/shop")]
+    #[command(after_help = "Example:\n  saltern event webhook create shop --kind github \
+                            --tag-prefix salt/github/shop")]
     Create {
         /// The name of the webhook, which is part of its URL
         name: String,
@@ -39,16 +40,13 @@ pub enum WebhookCommand {
         replace: bool,
     },
     /// List webhooks, without their secrets
-    #[command(after_help = "Example:\n  saltern webhook list -o table")]
+    #[command(after_help = "Example:\n  saltern event webhook list")]
     List,
     /// Delete a webhook
-    #[command(after_help = "Example:\n  saltern webhook delete shop")]
+    #[command(after_help = "Example:\n  saltern event webhook delete shop")]
     Delete {
         /// The name of the webhook
         name: String,
-        /// Do not ask for confirmation
-        #[arg(long, short = 'y')]
-        yes: bool,
     },
 }
 
@@ -62,10 +60,7 @@ pub struct NewWebhook {
     secret: Option<String>,
 }
 
-/// The webhooks to print.
-struct Webhooks(Vec<Webhook>);
-
-/// Runs a `saltern webhook` subcommand and returns the exit code 0.
+/// Runs a `saltern event webhook` subcommand and returns the exit code 0.
 ///
 /// Fails if the secret cannot be read, the operator declines a deletion, a request fails, or output
 /// cannot be written.
@@ -87,14 +82,12 @@ pub async fn run(command: WebhookCommand, session: &mut Session) -> Result<u8, C
         }
         WebhookCommand::List => {
             let response = session.client.send(ListWebhooks).await?;
-            let webhooks = session.unwrap_response(response)?;
-            let if_empty = "There are no webhooks. Create one with `saltern webhook create`.";
-            session.screen.show_list(&Webhooks(webhooks), if_empty)?;
+            let webhooks: Vec<Webhook> = session.unwrap_response(response)?;
+            let if_empty = "There are no webhooks. Create one with `saltern event webhook create`.";
+            session.screen.show_list(&List::new(&webhooks, webhooks_table(&webhooks)), if_empty)?;
         }
-        WebhookCommand::Delete { name, yes } => {
-            if !yes {
-                session.confirm(&format!("This permanently deletes the webhook {name}."))?;
-            }
+        WebhookCommand::Delete { name } => {
+            session.confirm(&format!("This permanently deletes the webhook {name}."))?;
             let response = session.client.send(DeleteWebhook { name }).await?;
             let name: String = session.unwrap_response(response)?;
             session.screen.note(&format!("Deleted webhook {name}."))?;
@@ -109,7 +102,7 @@ impl Printable for NewWebhook {
         document(self)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let mut fields = describe(&self.webhook);
         if let Some(secret) = &self.secret {
             fields["secret"] = json!(secret);
@@ -126,39 +119,21 @@ impl Printable for NewWebhook {
     }
 }
 
-impl Printable for Webhooks {
-    fn document(&self) -> Value {
-        document(&self.0)
+fn webhooks_table(webhooks: &[Webhook]) -> Table {
+    let mut table =
+        Table::new(&["NAME", "KIND", "TAG PREFIX", "EVENTS", "LAST EVENT", "CREATED", "BY"]);
+    for webhook in webhooks {
+        table.row([
+            webhook.name.clone(),
+            webhook.kind.to_string(),
+            webhook.tag_prefix.clone(),
+            webhook.events.to_string(),
+            last_event(webhook),
+            webhook.created.to_the_second(),
+            webhook.created_by.clone(),
+        ]);
     }
-
-    fn lines(&self) -> Vec<Value> {
-        self.0.iter().map(document).collect()
-    }
-
-    fn nested(&self) -> String {
-        let entry = |webhook: &Webhook| {
-            let mut fields = describe(webhook);
-            fields["created"] = json!(format!("{} by {}", webhook.created, webhook.created_by));
-            fields["events"] = json!(webhook.events);
-            fields["last event"] = json!(last_event(webhook));
-            nested::entry(&webhook.name, &fields, nested::ORDERED)
-        };
-        self.0.iter().map(entry).collect()
-    }
-
-    fn table(&self) -> Table {
-        let mut table = Table::new(&["NAME", "KIND", "TAG PREFIX", "EVENTS", "LAST EVENT"]);
-        for webhook in &self.0 {
-            table.row([
-                webhook.name.clone(),
-                webhook.kind.to_string(),
-                webhook.tag_prefix.clone(),
-                webhook.events.to_string(),
-                last_event(webhook),
-            ]);
-        }
-        table
-    }
+    table
 }
 
 /// Returns the fields that the sender of `webhook` and the author of a rule need.
@@ -169,7 +144,7 @@ fn describe(webhook: &Webhook) -> Value {
 
 fn last_event(webhook: &Webhook) -> String {
     match webhook.last_event.zip(webhook.last_delivery) {
-        Some((id, time)) => format!("{id} at {time}"),
+        Some((id, time)) => format!("{id} at {}", time.to_the_second()),
         None => "none".into(),
     }
 }

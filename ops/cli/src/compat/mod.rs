@@ -31,7 +31,8 @@ mod salt_key;
 mod salt_run;
 mod salt_ssh;
 
-pub use saltern_salt_cli::form;
+pub use saltern_api_types::ApiErrorCode;
+use saltern_salt_cli::form;
 pub use saltern_salt_cli::options::{CommonOptions, REFUSED_BY_ALL, UnsupportedFlag};
 
 use crate::cli::migration::minion_program;
@@ -186,7 +187,7 @@ fn screen(common: &CommonOptions) -> Result<Screen, CliError> {
     })?;
     if let Some(file) = file {
         let errors = Box::new(std::io::stderr());
-        return Ok(Screen::new(Box::new(file), errors, Format::Nested, common.has_colors(), false));
+        return Ok(Screen::new(Box::new(file), errors, Format::Text, common.has_colors(), false));
     }
 
     let when = match (common.force_color, common.no_color) {
@@ -194,7 +195,7 @@ fn screen(common: &CommonOptions) -> Result<Screen, CliError> {
         (false, true) => ColorWhen::Never,
         (false, false) => ColorWhen::Auto,
     };
-    Ok(Screen::standard(Format::Nested, when))
+    Ok(Screen::standard(Format::Text, when))
 }
 
 /// Replaces this process with the `salt-call` of `saltern-minion`. Returns only if that fails.
@@ -298,10 +299,12 @@ pub async fn main(
     };
 
     result.unwrap_or_else(|error| {
-        let code = error.exit_code();
+        // Salt's commands exit with 2 only if a target matches nothing.
+        let is_not_found = error.api_error_code() == Some(ApiErrorCode::NotFound);
+        let code = if is_not_found { 1 } else { error.exit_code() };
         if code != EXIT_PIPE {
             // If stderr is closed as well, only the exit code can report the error.
-            let _ = Screen::standard(Format::Nested, ColorWhen::Auto).error(&error.to_string());
+            let _ = Screen::standard(Format::Text, ColorWhen::Auto).error(&error.to_string());
         }
         code
     })

@@ -71,7 +71,7 @@ pub const REFUSED: &[UnsupportedFlag] = &[
     },
     UnsupportedFlag {
         flags: &["-p", "--progress"],
-        instead: "use -v to follow a batch, or `saltern top` to watch the cluster",
+        instead: "use -v to follow a batch, or `saltern cluster top` to watch the cluster",
     },
     UnsupportedFlag {
         flags: &["-g", "--gather-job-timeout"],

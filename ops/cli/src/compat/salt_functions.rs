@@ -13,8 +13,8 @@ use crate::cli::tally::Tally;
 use crate::cli::{CliError, Session};
 use crate::output::style::sanitize;
 use crate::termination::termination_signal;
-use saltern_api_types::endpoints::{Endpoint, ListHosts};
-use saltern_api_types::query::HostQuery;
+use saltern_api_types::endpoints::{Endpoint, ListMinions};
+use saltern_api_types::query::MinionQuery;
 use saltern_api_types::waiting::missing_text;
 use saltern_api_types::{ReturnView, SubmitJobRequest, SubmittedJob};
 use saltern_wire::job::Progress;
@@ -148,8 +148,8 @@ pub(super) async fn check_safe_limit(
     limit: u32,
     session: &mut Session,
 ) -> Result<(), CliError> {
-    let query = HostQuery { limit: Some(0), ..HostQuery::of(first.target.clone()) };
-    let response = session.client.send(ListHosts.query(&query)).await?;
+    let query = MinionQuery { limit: Some(0), ..MinionQuery::of(first.target.clone()) };
+    let response = session.client.send(ListMinions.query(&query)).await?;
     let count = session.unwrap_response(response)?.matching;
 
     // The masters also compare the limit with the whole target, before they draw a subset.

@@ -126,7 +126,7 @@ impl ReactorDemo {
             result?;
         }
 
-        self.terminal.run("reactor list", 0, narrator).await?;
+        self.terminal.run("automation list --kind rule", 0, narrator).await?;
         let query = JobListQuery { limit: Some(1000), ..JobListQuery::default() };
         let jobs = client.send(ListJobs.query(&query)).await?.value.jobs;
         if let Some(cause) = jobs.iter().find_map(cause_of_reaction) {

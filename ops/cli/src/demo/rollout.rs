@@ -92,7 +92,7 @@ pub(crate) async fn demonstrate(
     std::fs::write(&source, BROKEN_CONFIG)?;
     terminal.run("files push salt", 0, narrator).await?;
     let plan = terminal.run("plan '*'", 0, narrator).await?;
-    let line = format!("rollout start {plan} --waves 1,100% --budget {BUDGET} --yes");
+    let line = format!("apply {plan} --waves 1,100% --budget {BUDGET} --yes");
     let mut following = terminal.start(&line, narrator)?;
 
     // Kill the leader as soon as a minion of the second wave has the change.

@@ -44,7 +44,7 @@ pub(super) async fn finish(
     client: &mut Client,
     narrator: &mut DemoNarrator,
 ) -> anyhow::Result<ScheduleReport> {
-    terminal.run("schedule pause heartbeat", 0, narrator).await?;
+    terminal.run("automation pause heartbeat", 0, narrator).await?;
 
     let query = JobListQuery { limit: Some(1000), ..JobListQuery::default() };
     let jobs = client.send(ListJobs.query(&query)).await?.value.jobs;

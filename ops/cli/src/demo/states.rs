@@ -137,15 +137,15 @@ impl StatesDemo {
             );
         }
 
-        // Cause drift on the last minion. `saltern drift` then exits with 1 and makes a plan to fix
-        // it.
+        // Cause drift on the last minion. `saltern plan --drift` then exits with 1 and makes a plan
+        // to fix it.
         let edited = self.roots.last().context("the demo cluster has no minions; this is a bug")?;
         narrator.print_line(&format!(
             "\nNow /{CONFIG_FILE} is edited by hand on minion-{}.",
             self.roots.len()
         ));
         std::fs::write(edited.join(CONFIG_FILE), DESIRED_CONFIG.replace("= 4", "= 64"))?;
-        let plan = self.terminal.run("drift '*'", exit_drift_found, narrator).await?;
+        let plan = self.terminal.run("plan --drift '*'", exit_drift_found, narrator).await?;
         self.terminal.run(&format!("apply {plan}"), exit_success, narrator).await?;
         ensure!(
             read(edited, CONFIG_FILE) == DESIRED_CONFIG,

@@ -87,7 +87,7 @@ async fn show_grain_targeting(
 async fn show_mine(cluster: &mut Cluster, narrator: &mut DemoNarrator) -> anyhow::Result<()> {
     narrator.print_line("");
     narrator.print_line(
-        "$ saltern mine get '*' network.ip_addrs          (through master-2; each minion reported \
+        "$ saltern minion mine '*' network.ip_addrs       (through master-2; each minion reported \
          to its own master)",
     );
 

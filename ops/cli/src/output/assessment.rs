@@ -1,4 +1,4 @@
-//! Prints the report of `saltern assess`.
+//! Prints the report of `saltern migrate assess`.
 //!
 //! Its length depends on the number of places with a finding, and not on the number of hosts. The
 //! most important parts come last, next to the verdict.
@@ -33,7 +33,7 @@ impl Printable for Assessment {
         document(self)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let mut text = format!(
             "{} and {}, with salt_compatibility {}\n",
             plural(self.hosts.len(), "host"),

@@ -2,24 +2,28 @@
 //!
 //! A command's result implements `Printable`, which can be rendered in any [`Format`]:
 //!
-//! - `nested`: indented text, as Salt prints it.
+//! - `text`: for people. A list is a table, and a return is indented as Salt prints it.
 //! - `json` and `yaml`: one document.
 //! - `ndjson`: one line of JSON per item.
 //! - `table`: columns, which are never truncated.
 //!
-//! A [`Screen`] then writes data to stdout and all other messages to stderr.
+//! A [`Screen`] then writes data to stdout and all other messages to stderr. It shortens `text` for
+//! a terminal, and nothing else. A shortened text still has every failure and distinct change.
 //!
 //! The `json`, `yaml` and `ndjson` formats use the same field names and values as the API. Control
-//! characters in a minion's return never reach the terminal: `nested` and `table` replace them with
+//! characters in a minion's return never reach the terminal: `text` and `table` replace them with
 //! `?`, and the other formats escape them. Text is always rendered with colours, and the `Screen`
 //! strips them if they are disabled.
 
 mod assessment;
 pub(crate) mod changes;
+mod list;
+pub(crate) mod names;
 pub mod progress;
 pub mod screen;
 pub mod table;
 
+pub use list::List;
 pub use saltern_salt_cli::{highstate, json, ndjson, nested, style, yaml};
 pub use screen::Screen;
 
@@ -29,16 +33,16 @@ use serde::Serialize;
 /// The format in which data is written to stdout.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
-    /// Indented text, as Salt prints it
+    /// Text for people: a table for a list, and Salt's format for returns
     #[default]
-    Nested,
+    Text,
     /// One JSON document
     Json,
     /// One YAML document
     Yaml,
     /// One line of JSON per item
     Ndjson,
-    /// A table with column headings
+    /// A table with column headings, which is never shortened
     Table,
 }
 
@@ -46,7 +50,7 @@ impl Format {
     /// Returns whether the format is meant for people rather than programs, so that notes may be
     /// printed between the data.
     pub fn is_human_readable(self) -> bool {
-        matches!(self, Self::Nested | Self::Table)
+        matches!(self, Self::Text | Self::Table)
     }
 }
 
@@ -71,8 +75,16 @@ pub trait Printable {
     fn lines(&self) -> Vec<Value> {
         vec![self.document()]
     }
-    /// Returns the text for Salt's `nested` format, with colours. Every line ends with a newline.
-    fn nested(&self) -> String;
+    /// Returns the complete `text` format, with colours. Every line ends with a newline. By default
+    /// it is the table.
+    fn text(&self) -> String {
+        self.table().text()
+    }
+    /// Returns the `text` format for a terminal, or `None` if that is the complete text. It must
+    /// not leave out a failure or a distinct change.
+    fn short_text(&self) -> Option<String> {
+        None
+    }
     /// Returns the rows and columns for the `table` format.
     fn table(&self) -> table::Table;
 }
@@ -86,7 +98,7 @@ pub fn document<T: Serialize>(value: &T) -> Value {
 /// Renders a command's result in `format`. Every line ends with a newline.
 pub fn text(result: &dyn Printable, format: Format) -> String {
     match format {
-        Format::Nested => result.nested(),
+        Format::Text => result.text(),
         Format::Json => json::text(&result.document()),
         Format::Yaml => yaml::text(&result.document()),
         Format::Ndjson => result.lines().iter().map(ndjson::line).collect(),

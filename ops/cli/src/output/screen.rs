@@ -4,7 +4,10 @@ use super::table::Table;
 use super::{ColorWhen, Format, Printable, style};
 use saltern_system::stdio;
 use saltern_wire::Value;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
+
+/// The line that follows a shortened text.
+const SHORTENED: &str = "This output is shortened. To see all of it, add --full";
 
 /// The destination of all output: stdout and stderr, with the chosen format and colour settings.
 pub struct Screen {
@@ -13,6 +16,10 @@ pub struct Screen {
     color_out: bool,
     color_err: bool,
     format: Format,
+    /// Whether results are shown with their [`Printable::short_text`].
+    shortens: bool,
+    /// Whether the operator has confirmed every question in advance, with `--yes`.
+    assumes_yes: bool,
     /// An object that says how fresh the data is (such as the time and the master that responded).
     /// If set, JSON and YAML documents are printed as its `value` field.
     stamp: Option<Value>,
@@ -54,7 +61,31 @@ impl Screen {
         color_out: bool,
         color_err: bool,
     ) -> Self {
-        Self { out, err, color_out, color_err, format, stamp: None }
+        Self {
+            out,
+            err,
+            color_out,
+            color_err,
+            format,
+            shortens: false,
+            assumes_yes: false,
+            stamp: None,
+        }
+    }
+
+    /// Sets whether long results are shortened in the `text` format.
+    pub fn set_shortens(&mut self, shortens: bool) {
+        self.shortens = shortens;
+    }
+
+    /// Sets whether questions count as confirmed without being asked.
+    pub fn set_assumes_yes(&mut self, assumes_yes: bool) {
+        self.assumes_yes = assumes_yes;
+    }
+
+    /// Returns whether the operator has passed `--yes`, so that no question will be asked.
+    pub fn assumes_yes(&self) -> bool {
+        self.assumes_yes
     }
 
     /// Returns a second screen that writes messages to the process's stderr and discards data.
@@ -95,15 +126,49 @@ impl Screen {
     ///
     /// Fails if stdout cannot be written.
     pub fn show(&mut self, result: &dyn Printable) -> io::Result<()> {
+        if self.format == Format::Text
+            && let Some(short) = self.shorten(result)
+        {
+            self.write_data(&short)?;
+            return self.note(SHORTENED);
+        }
+
         let text = match (&self.stamp, self.format) {
             (Some(stamp), Format::Json | Format::Yaml) => {
                 super::text(&Stamped { stamp, page: result }, self.format)
             }
-            (Some(_), Format::Nested | Format::Ndjson | Format::Table) | (None, _) => {
+            (Some(_), Format::Text | Format::Ndjson | Format::Table) | (None, _) => {
                 super::text(result, self.format)
             }
         };
         self.write_data(&text)
+    }
+
+    /// Shows the operator what a question is about. The text goes to stderr, because stdout may be
+    /// a file, and is for the command's result.
+    ///
+    /// Fails if stderr cannot be written.
+    pub fn show_for_review(&mut self, subject: &dyn Printable) -> io::Result<()> {
+        match self.shorten(subject) {
+            Some(short) => self.note(&format!("{short}{SHORTENED}")),
+            None => self.note(subject.text().trim_end()),
+        }
+    }
+
+    /// Repeats `subject`, which was just shown, if stdout is not a terminal and a question about it
+    /// follows.
+    ///
+    /// Fails if stderr cannot be written.
+    pub fn repeat_for_review(&mut self, subject: &dyn Printable) -> io::Result<()> {
+        if self.assumes_yes || io::stdout().is_terminal() {
+            return Ok(());
+        }
+        self.show_for_review(subject)
+    }
+
+    /// Returns the short text of `result`, or `None` if the complete text is to be shown.
+    fn shorten(&self, result: &dyn Printable) -> Option<String> {
+        self.shortens.then(|| result.short_text()).flatten()
     }
 
     /// Shows a list like [`Self::show`]. If the list has no items and the format is for people,
@@ -139,7 +204,7 @@ impl Screen {
     ///
     /// Fails if stderr cannot be written.
     pub fn progress(&mut self, line: &str) -> io::Result<()> {
-        if !io::IsTerminal::is_terminal(&io::stderr()) {
+        if !io::stderr().is_terminal() {
             return Ok(());
         }
         self.err.write_all(format!("\r\u{1b}[K{line}").as_bytes())?;
@@ -193,8 +258,8 @@ impl Printable for Stamped<'_> {
         document
     }
 
-    fn nested(&self) -> String {
-        self.page.nested()
+    fn text(&self) -> String {
+        self.page.text()
     }
 
     fn table(&self) -> Table {

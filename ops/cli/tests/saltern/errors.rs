@@ -21,11 +21,11 @@ async fn existing_files_are_not_overwritten() {
     // Both commands refuse with exit code 64 (usage error) and leave the file unchanged.
     for (arguments, message) in [
         (
-            vec!["snapshot", "save", &path],
+            vec!["backup", "save", &path],
             "already exists; choose another file name, or pass --force",
         ),
         (
-            vec!["debug", "bundle", &path],
+            vec!["doctor", "--bundle", &path],
             "already exists; choose another file name for the debug bundle",
         ),
     ] {
@@ -69,19 +69,19 @@ async fn invalid_options_exit_with_64_and_explain_the_fix() {
         .assert_code_and_stdout(64, "")
         .assert_stderr_contains("addresses; specify between 1 and");
 
-    // An unknown setting.
+    // An unknown setting is no usage error. It exits with 2, like every name that does not exist.
     let master = FakeMaster::start(dir.path(), "m1", |_| ok_reply(json!({"job_ttl_ms": 1})));
     saltern(&[&master.server_option(), "config", "get", "jobttl"])
         .await
-        .assert_code_and_stdout(64, "")
+        .assert_code_and_stdout(2, "")
         .assert_stderr_contains("unknown cluster setting");
 
-    // Options that do not apply to the command, and `top` without a terminal.
+    // Options that do not apply to the command, and `cluster top` without a terminal.
     saltern(&[&master.server_option(), "key", "accept", "web-a", "--watch"])
         .await
         .assert_code_and_stdout(64, "")
         .assert_stderr_contains("--watch cannot repeat this command");
-    saltern(&["completion", "bash", "--watch"])
+    saltern(&["generate", "completion", "bash", "--watch"])
         .await
         .assert_code_and_stdout(64, "")
         .assert_stderr_contains("--watch cannot repeat this command");
@@ -89,10 +89,10 @@ async fn invalid_options_exit_with_64_and_explain_the_fix() {
         .await
         .assert_code_and_stdout(64, "")
         .assert_stderr_contains("--as-of does not apply to this command");
-    saltern(&[&master.server_option(), "top"])
+    saltern(&[&master.server_option(), "cluster", "top"])
         .await
         .assert_code_and_stdout(64, "")
-        .assert_stderr_contains("`saltern top` needs a terminal");
+        .assert_stderr_contains("`saltern cluster top` needs a terminal");
 }
 
 #[tokio::test]
@@ -100,7 +100,7 @@ async fn full_disk_on_stdout_exits_with_74() {
     let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_saltern"));
     let full = std::fs::OpenOptions::new().write(true).open("/dev/full").expect("Linux has it");
     command
-        .args(["completion", "bash"])
+        .args(["generate", "completion", "bash"])
         .env_clear()
         .stdin(Stdio::null())
         .stdout(full)
@@ -152,7 +152,10 @@ async fn doctor_reports_and_counts_problems() {
         "minions_accepted": 2, "minions_connected": 2, "jobs_open": 0, "level": 1,
         "master_list": [1, 4],
     });
-    let minions = json!({"minions": [], "masters_heard": 1, "masters_all": 1});
+    let minions = json!({
+        "minions": [], "counts": saltern_api_types::minion::MinionCounts::default(), "matching": 0,
+        "masters_heard": 1, "masters_all": 1,
+    });
     let script = move |request: &crate::fake_master::RecordedRequest| {
         if request.line.contains(ListFreezes::PATH) || request.line.contains(ListEnvironments::PATH)
         {

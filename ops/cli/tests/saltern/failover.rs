@@ -191,7 +191,7 @@ async fn run_continues_on_the_next_master_and_prints_each_return_once() {
 
     // The request to the second master asks for data at least as new as Raft log index 7, the
     // `revision` that the first master had reported.
-    assert_eq!(lines, [format!("GET /v1/jobs/{JID}/events?revision=7")]);
+    assert_eq!(lines, [format!("GET /v1/jobs/{JID}/events?log_index=7")]);
 }
 
 #[tokio::test]
@@ -221,16 +221,16 @@ async fn run_prints_the_jid_and_known_returns_when_all_masters_are_lost() {
     output.assert_stderr_contains(&format!("saltern job show {JID}"));
 }
 
-/// Checks that `saltern event watch` continues on a second master when its stream breaks, and skips
-/// the events that it has already seen.
+/// Checks that `saltern event follow` continues on a second master when its stream breaks, and
+/// skips the events that it has already seen.
 #[tokio::test]
 async fn events_are_shown_once_across_masters() {
     let dir = tempfile::tempdir().expect("a directory");
 
-    // An event is identified by its Raft log index (`revision`) and its position in that entry.
-    let event = |revision: u64, position: u32, tag: &str| {
+    // An event is identified by its Raft log index and its position in that entry.
+    let event = |log_index: u64, position: u32, tag: &str| {
         json!({
-            "tag": tag, "revision": revision, "position": position,
+            "tag": tag, "log_index": log_index, "position": position,
             "time": 1_795_392_390_290_718_u64, "data": {"id": "web-a"},
         })
     };
@@ -255,7 +255,7 @@ async fn events_are_shown_once_across_masters() {
         &first.server_option(),
         &second.server_option(),
         "event",
-        "watch",
+        "follow",
         "--tag",
         "salt/job/*",
         "--count",
@@ -278,12 +278,12 @@ async fn events_resume_at_the_start_of_a_stream_that_had_none() {
         Reply::Events(vec![json!("5.4294967295")], StreamEnding::Break)
     });
     let second = FakeMaster::start(dir.path(), "m2", |request| {
-        let event = json!({"tag": "from", "revision": 6, "time": 1, "data": request.last_event});
+        let event = json!({"tag": "from", "log_index": 6, "time": 1, "data": request.last_event});
         Reply::Events(vec![event], StreamEnding::Silence)
     });
 
     let servers = [first.server_option(), second.server_option()];
-    let output = saltern(&[&servers[0], &servers[1], "event", "watch", "--count", "1"]).await;
+    let output = saltern(&[&servers[0], &servers[1], "event", "follow", "--count", "1"]).await;
 
     output.assert_code_and_stdout(0, "from\t\"5.4294967295\"\n");
 }
@@ -291,9 +291,9 @@ async fn events_resume_at_the_start_of_a_stream_that_had_none() {
 #[tokio::test]
 async fn unparsable_event_is_skipped_with_a_warning() {
     let dir = tempfile::tempdir().expect("a directory");
-    let event = |revision: u64, data| {
+    let event = |log_index: u64, data| {
         json!({
-            "tag": "salt/key", "revision": revision, "time": 1, "data": data,
+            "tag": "salt/key", "log_index": log_index, "time": 1, "data": data,
         })
     };
     let master = FakeMaster::start(dir.path(), "m1", move |_| {
@@ -301,7 +301,7 @@ async fn unparsable_event_is_skipped_with_a_warning() {
         let deep = (0..200).fold(json!(1), |inner, _| serde_json::Value::Array(vec![inner]));
         Reply::Events(vec![event(5, deep), event(6, json!({"id": "web-a"}))], StreamEnding::Silence)
     });
-    let output = saltern(&[&master.server_option(), "event", "watch", "--count", "1"]).await;
+    let output = saltern(&[&master.server_option(), "event", "follow", "--count", "1"]).await;
     assert!(
         output.code == 0 && output.out.contains("web-a") && output.err.contains("WARNING"),
         "{output:?}"

@@ -188,7 +188,7 @@ impl FakeApiService {
 pub fn ok_reply(value: Value) -> Reply {
     Reply::Json(
         200,
-        json!({"revision": 7, "as_of": 1_795_392_390_290_128_u64, "master": "m1", "value": value}),
+        json!({"log_index": 7, "as_of": 1_795_392_390_290_128_u64, "master": "m1", "value": value}),
     )
 }
 

@@ -15,29 +15,39 @@ fn key(minion: &str, state: &str) -> Value {
 /// Checks `saltern key list` in each output format, and `saltern key show`, against a fake master
 /// with two accepted keys and a pending one.
 #[tokio::test]
-async fn key_list_matches_salt_and_supports_every_format() {
+async fn key_list_is_a_table_and_supports_every_format() {
     let dir = tempfile::tempdir().expect("a directory");
     let master = FakeMaster::start(dir.path(), "m1", |_| {
         ok_reply(json!([key("web-a", "accepted"), key("web-b", "accepted"), key("new", "pending")]))
     });
     let server = master.server_option();
 
-    // The default format is exactly that of `salt-key`.
-    let expect =
-        "Accepted Keys:\nweb-a\nweb-b\nDenied Keys:\nUnaccepted Keys:\nnew\nRejected Keys:\n";
+    // The default format is a table, in which the keys that need a decision come first.
+    let expect = "\
+MINION  STATE     FINGERPRINT       SUBMITTED             DECIDED  BY
+new     pending   abababababababab  2026-11-23T00:06:30Z  -        -
+web-a   accepted  abababababababab  2026-11-23T00:06:30Z  -        -
+web-b   accepted  abababababababab  2026-11-23T00:06:30Z  -        -
+3 keys: 1 pending, 2 accepted
+";
     saltern(&[&server, "key", "list"]).await.assert_code_and_stdout(0, expect);
+    let pending = "\
+MINION  STATE    FINGERPRINT       SUBMITTED             DECIDED  BY
+new     pending  abababababababab  2026-11-23T00:06:30Z  -        -
+1 key: 1 pending
+";
     saltern(&[&server, "key", "list", "--state", "pending"])
         .await
-        .assert_code_and_stdout(0, "Unaccepted Keys:\nnew\n");
+        .assert_code_and_stdout(0, pending);
 
-    let colored = saltern(&[&server, "key", "list", "--color", "always"]).await;
-    assert!(colored.out.contains("\u{1b}[32mAccepted Keys:\u{1b}[0m\n"), "{:?}", colored.out);
+    // A table has no colours, but the details of a key do.
+    let colored = saltern(&[&server, "key", "show", "new", "--color", "always"]).await;
+    assert!(colored.out.contains("\u{1b}[32mpending\u{1b}[0m"), "{:?}", colored.out);
 
     // Without `--color`, `NO_COLOR` takes precedence over `CLICOLOR_FORCE`.
-    let plain =
-        saltern_with_env(&[("NO_COLOR", "1"), ("CLICOLOR_FORCE", "1")], &[&server, "key", "list"])
-            .await;
-    plain.assert_code_and_stdout(0, expect);
+    let variables = [("NO_COLOR", "1"), ("CLICOLOR_FORCE", "1")];
+    let plain = saltern_with_env(&variables, &[&server, "key", "show", "new"]).await;
+    assert!(plain.out.contains("pending") && !plain.out.contains('\u{1b}'), "{:?}", plain.out);
 
     // The other output formats.
     let json = saltern(&[&server, "key", "list", "-o", "json"]).await;
@@ -55,8 +65,7 @@ async fn key_list_matches_salt_and_supports_every_format() {
 
     let yaml = saltern(&[&server, "key", "list", "-o", "yaml"]).await;
     assert!(yaml.out.starts_with("- minion: web-a\n"), "{}", yaml.out);
-    let table = saltern(&[&server, "key", "list", "-o", "table"]).await;
-    assert!(table.out.starts_with("MINION  STATE     FINGERPRINT"), "{}", table.out);
+    saltern(&[&server, "key", "list", "-o", "table"]).await.assert_code_and_stdout(0, expect);
 
     // `key show` selects keys by glob or by the beginning of a fingerprint. It exits with 2 if none
     // matches.
@@ -68,7 +77,7 @@ async fn key_list_matches_salt_and_supports_every_format() {
     assert!(
         shown.out.contains(&format!(
             "web-a:\n    ----------\n    state:\n        accepted\n    fingerprint:\n        \
-                 {}\n    submitted:\n        2026-11-23T00:06:30.290128Z\n",
+                 {}\n    submitted:\n        2026-11-23T00:06:30Z\n",
             "ab".repeat(32)
         )),
         "{}",
@@ -211,18 +220,18 @@ async fn api_errors_map_to_exit_codes_and_stale_responses_warn() {
     // A stale response is still printed, with a warning.
     let stale = FakeMaster::start(dir.path(), "stale", |_| {
         let body =
-            json!({"revision": 7, "as_of": 5, "stale_ms": 42_500, "master": "m3", "value": []});
+            json!({"log_index": 7, "as_of": 5, "stale_ms": 42_500, "master": "m3", "value": []});
         crate::fake_master::Reply::Json(200, body)
     });
-    let expect = "Accepted Keys:\nDenied Keys:\nUnaccepted Keys:\nRejected Keys:\n";
     saltern(&[&stale.server_option(), "key", "list"])
         .await
-        .assert_code_and_stdout(0, expect)
+        .assert_code_and_stdout(0, "")
+        .assert_stderr_contains("No keys found.")
         .assert_stderr_contains("WARNING: no quorum: this data from m3 is 42 s old");
 }
 
-/// Checks the requests and output of `config set` and `mine get` against a fake master.
-/// `config get` of an unknown setting must exit with 64 (usage error) and name the known one.
+/// Checks the requests and output of `config set` and `minion mine` against a fake master.
+/// `config get` of an unknown setting must exit with 2 and name the known one.
 #[tokio::test]
 async fn config_and_mine_commands_pass_their_values_to_the_api() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -238,16 +247,16 @@ async fn config_and_mine_commands_pass_their_values_to_the_api() {
     let server = master.server_option();
     saltern(&[&server, "config", "set", "job_ttl_ms", "120000"])
         .await
-        .assert_code_and_stdout(0, "job_ttl_ms:\n    120000\n");
+        .assert_code_and_stdout(0, "NAME        VALUE\njob_ttl_ms  120000\n");
     saltern(&[&server, "config", "get", "jobttl"])
         .await
-        .assert_code_and_stdout(64, "")
+        .assert_code_and_stdout(2, "")
         .assert_stderr_contains("job_ttl_ms");
-    saltern(&[&server, "mine", "get", "-C", "web* and G@os:é", "ips"])
+    saltern(&[&server, "minion", "mine", "-C", "web* and G@os:é", "ips"])
         .await
-        .assert_code_and_stdout(0, "web-a:\n    - 10.0.0.1\n");
+        .assert_code_and_stdout(0, "MINION  FUNCTION  VALUE\nweb-a   ips       [\"10.0.0.1\"]\n");
 
-    // The first request is that of `config set`, and the third that of `mine get`.
+    // The first request is that of `config set`, and the third that of `minion mine`.
     let requests = master.requests();
     assert_eq!(
         (requests[0].line.as_str(), &requests[0].body),

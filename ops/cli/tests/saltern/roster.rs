@@ -211,7 +211,7 @@ fn each_mistake_on_the_command_line_has_its_exit_code() {
         ("salt-ssh --sudo web -r id", 64, "--sudo does not apply to --raw"),
         ("salt-ssh --passwd hunter2 web test.ping", 64, "use --askpass"),
         ("setsid -w salt-ssh --askpass web test.ping", 64, "--askpass needs a terminal: "),
-        ("saltern ssh run web test.ping -o json --state-output terse", 64, "the nested format"),
+        ("saltern ssh run web test.ping -o json --state-output terse", 64, "the text format"),
     ] {
         let output = run(&[("hosts", "web:\n")], line);
 
@@ -226,7 +226,7 @@ fn no_outputter_passes_on_a_control_character() {
         [("bin/ssh", "#!/bin/sh\nprintf 'a\\033]0;b\\007\\302\\233c\\r' | tee /dev/stderr")];
     let salt = ["nested", "highstate", "json", "yaml", "txt", "raw", "newline_values_only"];
     let salt = salt.map(|outputter| format!("salt-ssh --out {outputter}"));
-    let own = ["nested", "json", "yaml", "ndjson", "table"];
+    let own = ["text", "json", "yaml", "ndjson", "table"];
     let own = own.map(|format| format!("saltern ssh run -o {format}"));
 
     for command in salt.iter().chain(&own) {

@@ -71,7 +71,7 @@ async fn usage_errors_exit_with_64_and_help_with_0() {
 
     let version = saltern(&["--version"]).await;
     version.assert_code_and_stdout(0, &format!("saltern {}\n", env!("CARGO_PKG_VERSION")));
-    let script = saltern(&["completion", "bash"]).await;
+    let script = saltern(&["generate", "completion", "bash"]).await;
     assert!(script.code == 0 && script.out.contains("_saltern()"), "{}", script.out);
 }
 

@@ -96,7 +96,7 @@ async fn interrupted_run_prints_how_to_look_up_the_job() {
 async fn watch_commands_exit_with_0_on_a_signal() {
     let dir = tempfile::tempdir().expect("a directory");
     let event = json!({
-        "tag": "salt/job/new", "revision": 7, "position": 0,
+        "tag": "salt/job/new", "log_index": 7, "position": 0,
         "time": 1_795_392_398_296_430_u64, "data": {},
     });
     let master = FakeMaster::start(dir.path(), "m1", move |request| {
@@ -112,7 +112,7 @@ async fn watch_commands_exit_with_0_on_a_signal() {
     std::os::unix::fs::symlink(saltern, &salt_run).expect("a link");
 
     for (program, arguments) in [
-        (saltern, vec!["event", "watch"]),
+        (saltern, vec!["event", "follow"]),
         (saltern, vec!["key", "list", "-o", "json", "--watch=1h"]),
         (&salt_run, vec!["state.event"]),
     ] {
@@ -139,7 +139,7 @@ async fn watch_commands_exit_with_0_on_a_signal() {
 async fn sighup_stays_ignored_under_nohup() {
     let dir = tempfile::tempdir().expect("a directory");
     let event = json!({
-        "tag": "salt/job/new", "revision": 7, "position": 0,
+        "tag": "salt/job/new", "log_index": 7, "position": 0,
         "time": 1_795_392_398_296_430_u64, "data": {},
     });
     let events =
@@ -147,7 +147,7 @@ async fn sighup_stays_ignored_under_nohup() {
     let master = FakeMaster::start(dir.path(), "m1", events);
     let server = format!("unix://{}", master.path.display());
 
-    let script = "trap '' HUP; exec \"$0\" event watch";
+    let script = "trap '' HUP; exec \"$0\" event follow";
     let mut child =
         start(Path::new("/bin/sh"), &server, &["-c", script, env!("CARGO_BIN_EXE_saltern")]);
     let read = child.stdout.as_mut().expect("piped").read_u8();
@@ -161,7 +161,7 @@ async fn sighup_stays_ignored_under_nohup() {
     assert_eq!(wait_for_exit(child).await, (Some(0), String::new()));
 }
 
-/// Interrupting `snapshot save` during the download leaves neither the backup nor its `.part` file.
+/// Interrupting `backup save` during the download leaves neither the backup nor its `.part` file.
 #[tokio::test]
 async fn interrupted_snapshot_save_removes_the_partial_file() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -173,7 +173,7 @@ async fn interrupted_snapshot_save_removes_the_partial_file() {
     let child = start(
         Path::new(env!("CARGO_BIN_EXE_saltern")),
         &server,
-        &["snapshot", "save", &file.display().to_string()],
+        &["backup", "save", &file.display().to_string()],
     );
 
     let download_started = async {
@@ -199,7 +199,7 @@ async fn closed_stdout_exits_silently_with_141() {
     let dir = tempfile::tempdir().expect("a directory");
     let master = FakeMaster::start(dir.path(), "m1", |_| ok_reply(json!([])));
     for arguments in [
-        &["completion", "bash"][..],
+        &["generate", "completion", "bash"][..],
         &["key", "list", "-o", "json"],
         &["key", "list", "-o", "json", "--watch"],
     ] {

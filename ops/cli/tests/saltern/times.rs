@@ -5,7 +5,7 @@ use crate::shell::saltern;
 use serde_json::json;
 
 const MICROS: u64 = 1_795_392_398_296_430;
-const DATE: &str = "2026-11-23T00:06:38.296430Z";
+const DATE: &str = "2026-11-23T00:06:38";
 
 #[tokio::test]
 async fn times_are_dates_except_in_json() {
@@ -28,7 +28,7 @@ async fn times_are_dates_except_in_json() {
         let master = FakeMaster::start(dir.path(), "m1", move |_| ok_reply(response.clone()));
         let server = master.server_option();
 
-        for format in ["nested", "table", "json"] {
+        for format in ["text", "table", "json"] {
             let output = saltern(&[&[server.as_str(), "-o", format], command].concat()).await;
             assert_eq!(
                 (output.out.contains(&MICROS.to_string()), output.out.contains(DATE)),

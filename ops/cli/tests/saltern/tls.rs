@@ -72,8 +72,8 @@ async fn start_https_master(ca: &Ca, name: &str) -> FakeHttpsMaster {
     FakeHttpsMaster { server_option: url, service, _task: AbortOnDropHandle::new(task) }
 }
 
-/// The output of `key list` if there are no keys.
-const EMPTY_KEY_LIST: &str = "Accepted Keys:\nDenied Keys:\nUnaccepted Keys:\nRejected Keys:\n";
+/// What `key list` prints on stderr if there are no keys.
+const NO_KEYS: &str = "No keys found.";
 
 #[tokio::test]
 async fn pinned_ca_is_trusted_for_any_host_name_and_only_a_token_proof_is_sent() {
@@ -87,10 +87,12 @@ async fn pinned_ca_is_trusted_for_any_host_name_and_only_a_token_proof_is_sent()
 
     saltern(&[&master.server_option, &pin, &token, "key", "list"])
         .await
-        .assert_code_and_stdout(0, EMPTY_KEY_LIST);
+        .assert_code_and_stdout(0, "")
+        .assert_stderr_contains(NO_KEYS);
     saltern_with_env(&[("SALTERN_TOKEN", "s3cret")], &[&master.server_option, &pin, "key", "list"])
         .await
-        .assert_code_and_stdout(0, EMPTY_KEY_LIST);
+        .assert_code_and_stdout(0, "")
+        .assert_stderr_contains(NO_KEYS);
 
     // Instead of the token, the client sends a proof that it has the token, which is valid for only
     // one TLS connection.
@@ -137,7 +139,8 @@ async fn ca_file_is_trusted_only_for_the_names_in_the_certificate() {
     let right = start_https_master(&ca, "127.0.0.1").await;
     saltern(&[&right.server_option, &trust, "key", "list"])
         .await
-        .assert_code_and_stdout(0, EMPTY_KEY_LIST);
+        .assert_code_and_stdout(0, "")
+        .assert_stderr_contains(NO_KEYS);
 
     let wrong = start_https_master(&ca, "elsewhere.example.org").await;
     saltern(&[&wrong.server_option, &trust, "key", "list"])

@@ -25,7 +25,7 @@ pub fn return_event(minion: &str, value: Value, retcode: i32) -> Value {
 
 /// Builds the event that ends a job's event stream.
 pub fn done_event() -> Value {
-    json!({"event": "done", "revision": 9})
+    json!({"event": "done", "log_index": 9})
 }
 
 fn submitted(targeted: &[&str]) -> Reply {

@@ -92,7 +92,7 @@ impl MasterConverter<'_> {
 
             warnings.extend(wide);
             let reason = "the schedules must not run while Salt's master still runs them; start \
-                          them with `saltern schedule resume --all`";
+                          them with `saltern automation resume --all --kind schedule`";
             self.converter.report("schedule:start_paused", Class::Added, reason);
             if let Some((class, text)) = self.examine_runner(&format!("the schedule {name}"), &call)
             {

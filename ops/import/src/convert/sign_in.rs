@@ -122,7 +122,7 @@ impl MasterConverter<'_> {
                 "webhook_url" | "webhook_disable_auth" => {
                     self.leave_out(
                         &key,
-                        "give each sender a webhook with `saltern webhook create`",
+                        "give each sender a webhook with `saltern event webhook create`",
                     );
                 }
                 _ => self.leave_out(&key, "`salt_api` has no such option; use a reverse proxy"),

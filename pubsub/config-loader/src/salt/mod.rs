@@ -1,8 +1,8 @@
 //! The classification of every key of Salt's configuration.
 //!
-//! One table says what becomes of each key in Saltern, and with what consequence. `saltern import`,
-//! the advice for unknown keys and the reference page all read it. To support another key, move
-//! its name to a row with the [`Handling`] that it now has.
+//! One table says what becomes of each key in Saltern, and with what consequence.
+//! `saltern migrate import`, the advice for unknown keys and the reference page all read it. To
+//! support another key, move its name to a row with the [`Handling`] that it now has.
 //!
 //! `stock.json` records the keys of Salt 3008 with their defaults. A test compares it with an
 //! installed Salt, and another fails if one of its keys has no row. The keys that only Salt 3006 or

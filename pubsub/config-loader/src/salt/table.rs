@@ -146,14 +146,14 @@ pub static ROWS: &[Row] = &[
         MASTER,
         Unsupported,
         "autosign_file autosign_grains_dir autosign_timeout autoreject_file",
-        "these rules do not accept or reject new keys; use `saltern enrolment autosign` or \
-         `saltern enrolment token`",
+        "these rules do not accept or reject new keys; use `saltern key enrolment autosign` or \
+         `saltern key enrolment token`",
     ),
     row(
         MINION,
         Same,
         "autosign_grains",
-        "the minion offers these grains; allow their values with `saltern enrolment autosign`",
+        "the minion offers these grains; allow their values with `saltern key enrolment autosign`",
     ),
     row(
         BOTH,
@@ -173,8 +173,8 @@ pub static ROWS: &[Row] = &[
         BOTH,
         NotNeeded,
         "pki_dir permissive_pki_access keysize keys.cache_driver",
-        "Saltern keeps its own keys in `data_dir`; `saltern import --role keys` reads a Salt \
-         master's key files for its stock minions",
+        "Saltern keeps its own keys in `data_dir`; `saltern migrate import --role keys` reads a \
+         Salt master's key files for its stock minions",
     ),
     row(
         BOTH,
@@ -802,7 +802,8 @@ pub static ROWS: &[Row] = &[
         MASTER,
         Rewritten,
         "external_auth publisher_acl permissive_acl token_expire",
-        "it belongs in the access rules, which `saltern import` writes for `saltern access push`",
+        "it belongs in the access rules, which `saltern migrate import` writes for \
+         `saltern access push`",
     ),
     row(
         MASTER,

@@ -145,8 +145,7 @@ impl Run {
         ids.sort();
         ids.dedup();
 
-        (!ids.is_empty()).then(|| {
-            format!("This reaction was owed since an earlier run changed {}", ids.join(", "))
-        })
+        (!ids.is_empty())
+            .then(|| format!("This state was owed since an earlier run changed {}", ids.join(", ")))
     }
 }

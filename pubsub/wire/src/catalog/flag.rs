@@ -25,7 +25,7 @@ pub enum Flag {
 
     /// The function only reads, whatever its arguments are. It starts no program that its arguments
     /// choose, contacts no host that they name, and downloads no package index. Templates may call
-    /// it during `saltern assess`, which checks an existing Salt tree.
+    /// it during `saltern migrate assess`, which checks an existing Salt tree.
     StrictlyReadOnly,
 
     /// The function is meant to change nothing, so the checks before a state run may call it.

@@ -823,7 +823,7 @@ pub const REFUSED: &[(&str, &str)] = &[
     ("jobs.", "use `saltern job list` and `saltern job show`"),
     ("manage.", "use `saltern minion list` and `saltern key`"),
     ("key.key_str", "use key.print, which is its name in Salt"),
-    ("key.", "minions generate their own keys; use `saltern key` or `saltern enrolment`"),
+    ("key.", "minions generate their own keys; use `saltern key` or `saltern key enrolment`"),
     ("pillar.", "use pillar.show_pillar or `saltern pillar explain`"),
     ("pillar_roots.", "use `saltern files` with --pillar"),
     ("cloud.create", "define a profile, and call cloud.profile with vm_overrides"),

@@ -71,7 +71,7 @@ impl Grant {
         self.require_listed(caller, is_listed, MasterAction::StartRunner, function, &self.runners)
     }
 
-    /// Checks that this grant allows planning, creating, adopting and starting the machine `name`.
+    /// Checks that this grant allows planning, creating, recording and starting the machine `name`.
     ///
     /// Fails unless the role is admin, or a pattern in `create_machines` matches.
     pub fn may_create_machine(&self, caller: &str, name: &MinionId) -> Result<(), Denied> {

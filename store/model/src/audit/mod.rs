@@ -76,6 +76,7 @@ pub struct AuditEntry {
     /// The sequence number of the entry. Numbers start at 1 and have no gaps.
     pub number: u64,
     /// The index of the Raft log entry that wrote this audit entry.
+    #[serde(rename = "log_index")]
     pub revision: LogIndex,
     /// The cluster time of the action.
     pub time: LogicalTime,

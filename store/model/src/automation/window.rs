@@ -247,7 +247,7 @@ impl WindowView {
     pub fn state_text(&self) -> String {
         let word = self.state_word();
         match self.next_change() {
-            Some(end) => format!("{word} until {}", seconds_text(end)),
+            Some(end) => format!("{word} until {}", end.to_the_second()),
             None => word.to_owned(),
         }
     }
@@ -259,7 +259,7 @@ impl WindowView {
         match self.next_opening {
             _ if self.paused => format!("window {name}, which is paused"),
             _ if self.pending => format!("window {name}"),
-            Some(time) => format!("window {name}, which opens at {}", seconds_text(time)),
+            Some(time) => format!("window {name}, which opens at {}", time.to_the_second()),
             None => format!("window {name}, which does not open again"),
         }
     }
@@ -272,11 +272,6 @@ pub(super) fn parse_name(value: &Value) -> Result<AutomationId, String> {
         .as_str()
         .ok_or("`window` needs the name of a window; give it one, or remove the key")?;
     Ok(AutomationId(name.to_owned()))
-}
-
-/// Formats a time to the second, such as `2027-03-01T02:00:00Z`.
-pub fn seconds_text(time: LogicalTime) -> String {
-    format!("{:.19}Z", time.to_string())
 }
 
 fn wall_time(unix_ms: u64) -> LogicalTime {
@@ -302,7 +297,8 @@ mod tests {
     /// Returns the state of the window `entry` at `time`, in words.
     fn describe(entry: &Value, time: &str) -> String {
         let state = calendar(entry).state_at(millis(time), LogicalTime::ZERO);
-        let text = |time: Option<LogicalTime>| time.map_or("-".to_owned(), seconds_text);
+        let text =
+            |time: Option<LogicalTime>| time.map_or("-".to_owned(), LogicalTime::to_the_second);
         if state.is_open_at(LogicalTime::ZERO) {
             format!("open until {}", text(state.closes))
         } else {

@@ -1,5 +1,5 @@
 //! The archive format: a backup of a cluster's whole replicated state in one file.
-//! `saltern snapshot` and `saltern-master restore` use it.
+//! `saltern backup` and `saltern-master restore` use it.
 //!
 //! An archive is a magic string followed by numbered sections:
 //!
@@ -23,8 +23,8 @@
 //! the file. Neither the writer nor the reader holds more than one section in memory.
 //!
 //! This module does not interpret rows, whose keys and values belong to the store. Data that is
-//! encrypted in the replicated state (the CA's key) stays encrypted. Everything else in the file is
-//! unencrypted.
+//! encrypted in the replicated state (such as secrets) stays encrypted. Everything else in the file
+//! is unencrypted.
 
 mod read;
 mod write;

@@ -18,7 +18,7 @@ pub enum ArchiveError {
     /// The file does not begin with the magic string.
     #[error(
         "the file is not a Saltern backup (it does not begin with \"saltern archive\"); use a file \
-         written by `saltern snapshot save`"
+         written by `saltern backup save`"
     )]
     NotAnArchive,
     /// The archive was written by a newer program, in a format that this build cannot read.

@@ -145,7 +145,7 @@ pub struct Orphan {
     pub kind: OrphanKind,
     /// The name of the machine.
     pub name: MinionId,
-    /// The id in the tag, by which the orphan is pruned or adopted.
+    /// The id in the tag, by which the orphan is pruned or recorded.
     pub id: MachineId,
     /// The provider of the machine.
     pub provider: ProviderRef,
@@ -160,7 +160,7 @@ pub struct Orphan {
 #[serde(rename_all = "snake_case")]
 pub enum OrphanKind {
     /// An instance has the cluster's tag, but the cluster has no such machine. Pruning destroys the
-    /// instance, and adopting records it as a machine.
+    /// instance, and recording makes it a machine.
     Unrecorded,
     /// The provider no longer lists the machine. Pruning removes the machine and its key.
     Missing,

@@ -121,7 +121,7 @@ impl MachineRequest {
             Self::Stop(_) => "machine.stop",
             Self::Query => "machine.query",
             Self::Prune(_) => "machine.prune",
-            Self::Adopt(_) => "machine.adopt",
+            Self::Adopt(_) => "machine.record",
             Self::Forget(_) => "machine.forget",
             Self::Cancel(_) => "machine.cancel",
         }

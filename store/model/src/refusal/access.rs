@@ -23,9 +23,9 @@ pub enum AccessRefusal {
     #[error("API token {id_or_name:?} not found; run `saltern token list` to see the tokens")]
     NoSuchToken { id_or_name: String },
     #[error(
-        "cannot sign out of the web UI: the session's expiry time {until} is more than a day ahead \
-         of the cluster's clock; check the masters' clocks, and revoke the token to end the \
-         session"
+        "cannot sign out of the web UI: the session's expiry time {} is more than a day ahead of \
+         the cluster's clock; check the masters' clocks, and revoke the token to end the session",
+        until.to_the_second()
     )]
     SessionTooLong { until: LogicalTime },
     #[error(

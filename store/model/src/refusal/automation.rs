@@ -76,15 +76,16 @@ pub enum AutomationRefusal {
          some to finish"
     )]
     RunnerShareUsed { who: String, max: u64 },
-    #[error("no schedule is named {name:?}; see `saltern schedule list`")]
+    #[error("no schedule is named {name:?}; see `saltern automation list --kind schedule`")]
     ScheduleNotFound { name: String },
     #[error(
         "schedule {name} was not run, because its earlier runs have reached maxrunning; wait for \
-         them to finish, see `saltern schedule history {name}`"
+         them to finish, see `saltern automation history {name}`"
     )]
     ScheduleBusy { name: String },
     #[error(
-        "rule {automation} has no recorded reaction to event {event}; see `saltern reactor history`"
+        "rule {automation} has no recorded reaction to event {event}; see \
+         `saltern automation history`"
     )]
     ReactionNotFound { automation: AutomationId, event: Cursor },
     #[error(
@@ -104,7 +105,7 @@ pub enum AutomationRefusal {
     StepTooLarge { automation: AutomationId },
     #[error(
         "{who} has used up its share of open jobs (open_jobs_max is {max}); it continues when jobs \
-         finish, see `saltern job active`"
+         finish, see `saltern job list --active`"
     )]
     JobShareUsed { who: String, max: u32 },
     #[error(
@@ -115,8 +116,8 @@ pub enum AutomationRefusal {
     #[error("automation {automation} proposed a malformed action; this is a bug")]
     MalformedAction { automation: AutomationId },
     #[error(
-        "no maintenance window is named {name:?}; see `saltern window list`, or define it under \
-         the key `windows` of `saltern automation push`"
+        "no maintenance window is named {name:?}; see `saltern automation list --kind window`, or \
+         define it under the key `windows` of `saltern automation push`"
     )]
     WindowNotFound { name: String },
     #[error("the window {window} has closed, so the step of {automation} was discarded")]

@@ -55,7 +55,7 @@ pub enum FilesRefusal {
         commit.short()
     )]
     HolderLeft { commit: ObjectId, master: MasterId },
-    #[error("{tree}/{environment} is not frozen; see `saltern freezes`")]
+    #[error("{tree}/{environment} is not frozen; see `saltern status`")]
     NotFrozen { tree: TreeKind, environment: Environment },
     #[error(
         "revision {} of {tree}/{environment} is too old to be used; run the command or make the \
@@ -75,7 +75,7 @@ pub enum FilesRefusal {
     TooManyEnvironments { environment: Environment, tree: TreeKind },
     #[error(
         "minion binaries cannot be pushed or rolled back like files; use `saltern minion upgrade` \
-         and `saltern minion binaries`"
+         and `saltern minion binaries upload`"
     )]
     BinaryPushed,
     #[error(

@@ -1,4 +1,4 @@
-//! The refusals of commands on jobs or saved commands.
+//! The refusals of commands on jobs or saved jobs.
 
 use super::RefusalKind;
 use crate::batch::GIVEN_UP_MINIONS_MAX;
@@ -9,12 +9,12 @@ use saltern_wire::time::human_millis;
 use saltern_wire::{ClusterId, JobId, MasterId, MinionId};
 use serde::{Deserialize, Serialize};
 
-/// The reason why a command on jobs or saved commands is refused.
+/// The reason why a command on jobs or saved jobs is refused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum JobRefusal {
     #[error(
         "the cluster has reached its limit of open jobs (open_jobs_max is {max}); wait for jobs to \
-         finish, or find them with `saltern job active` and kill some"
+         finish, or find them with `saltern job list --active` and kill some"
     )]
     TooManyOpen { max: u32 },
     #[error(
@@ -27,7 +27,7 @@ pub enum JobRefusal {
     Undecodable,
     #[error(
         "minion {minion} already has {OPEN_JOBS_MAX} open jobs on its peers; wait for them, or \
-         find them with `saltern job active` and kill some"
+         find them with `saltern job list --active` and kill some"
     )]
     TooManyOfPeer { minion: MinionId },
     #[error(
@@ -48,7 +48,7 @@ pub enum JobRefusal {
     )]
     BatchWaitTooLong { wait_ms: u64 },
     #[error(
-        "invalid time limit of {} for a minion to claim its slot in the batch; specify a --ttl \
+        "invalid time limit of {} for a minion to claim its slot in the batch; specify a --queue \
          between 1 ms and 7 days",
         human_millis(*timeout_ms)
     )]
@@ -74,7 +74,7 @@ pub enum JobRefusal {
     #[error("the batch flag of job {jid} contradicts its batch settings; this is a bug")]
     ContradictoryBatch { jid: JobId },
     #[error(
-        "a deployment cannot run in batches, because offline minions would block the slots; use \
+        "state.deploy cannot run in batches, because offline minions would block the slots; use \
          `saltern plan`, then `saltern apply --batch`"
     )]
     BatchedDeployment,
@@ -103,13 +103,13 @@ pub enum JobRefusal {
         "job {jid} was signed before a jump of the masters' clocks was confirmed; submit it again"
     )]
     SignedBeforeConfirmation { jid: JobId },
-    #[error("saved command {name} not found; see `saltern command list`")]
+    #[error("saved job {name} not found; see `saltern job saved list`")]
     SavedCommandNotFound { name: String },
-    #[error("a saved command is already called {name}; choose another name, or replace it")]
+    #[error("a saved job is already called {name}; choose another name, or replace it")]
     SavedCommandExists { name: String },
     #[error(
-        "the cluster has reached the limit of {SAVED_COMMANDS_MAX} saved commands; delete unused \
-         ones with `saltern command delete`"
+        "the cluster has reached the limit of {SAVED_COMMANDS_MAX} saved jobs; delete unused \
+         ones with `saltern job saved delete`"
     )]
     TooManySavedCommands,
     #[error("a scheduled run must target only the minion that reports it; this is a bug")]

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// The reason why a command on minion keys, enrolments or the gateway is refused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum KeyRefusal {
-    #[error("enrolment {id} not found; see `saltern enrolment list`")]
+    #[error("enrolment {id} not found; see `saltern key enrolment list`")]
     EnrolmentNotFound { id: TokenId },
     #[error(
         "the cluster has reached its limit of pending minion keys (pending_keys_max is {max}); \
@@ -27,10 +27,10 @@ pub enum KeyRefusal {
     InvalidEnrolment { quantity: EnrolmentQuantity, count: u64, max: u64 },
     #[error(
         "cannot enrol minion {minion} automatically: it has no pending key, or its enrolment token \
-         or grain is not valid for it; see `saltern enrolment list`"
+         or grain is not valid for it; see `saltern key enrolment list`"
     )]
     NotEnrolled { minion: MinionId },
-    #[error("the gateway has no key; create one with `saltern gateway init`")]
+    #[error("the gateway has no key; create one with `saltern cluster gateway init`")]
     NoGatewayKey,
     #[error(
         "the gateway's key was not stored, because the cluster encryption key was rotated at the \
@@ -39,7 +39,7 @@ pub enum KeyRefusal {
     GatewayKeyOutdated,
     #[error(
         "the gateway already has the key {fingerprint}, which stock minions may have pinned; see \
-         `saltern gateway init --help` for how to replace it"
+         `saltern cluster gateway init --help` for how to replace it"
     )]
     GatewayKeyExists { fingerprint: Fingerprint },
     #[error("{minion} has no accepted key; accept it first")]
@@ -52,7 +52,7 @@ pub enum KeyRefusal {
     )]
     KeyOfOther { minion: MinionId, other: MinionId },
     #[error(
-        "{minion} has no {to} minion to switch to, because `saltern minion adopt` has not adopted \
+        "{minion} has no {to} minion to switch to, because `saltern migrate adopt` has not adopted \
          it"
     )]
     NotAdopted { minion: MinionId, to: MinionKind },

@@ -19,7 +19,8 @@ pub enum MasterRefusal {
     )]
     JoinTokenUnknown,
     #[error(
-        "the join token expired at {expired}; create a new one with `saltern cluster join-token`"
+        "the join token expired at {}; create a new one with `saltern cluster join-token`",
+        expired.to_the_second()
     )]
     JoinTokenExpired { expired: LogicalTime },
     #[error(

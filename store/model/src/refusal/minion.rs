@@ -42,14 +42,14 @@ pub enum MinionRefusal {
          --force"
     )]
     FrozenByOther { who: String, reason: String },
-    #[error("none of the targeted minions is frozen; see `saltern freezes`")]
+    #[error("none of the targeted minions is frozen; see `saltern status`")]
     NotFrozen,
     #[error(
         "nothing was unfrozen, because the freeze belongs to {owner}; {}",
         owner.remedy()
     )]
     NotFrozenByOperator { owner: FreezeOwner },
-    #[error("no restore or recovery has frozen the cluster; see `saltern freezes`")]
+    #[error("no restore or recovery has frozen the cluster; see `saltern status`")]
     ClusterNotFrozen,
     #[error(
         "invalid mine function name {name:?}; use 1 to {FUNCTION_NAME_BYTES_MAX} bytes without NUL \

@@ -79,7 +79,7 @@ pub enum CommandError {
     Cloud(CloudRefusal),
     /// A refusal that concerns files or minion binaries.
     Files(FilesRefusal),
-    /// A refusal that concerns jobs or saved commands.
+    /// A refusal that concerns jobs or saved jobs.
     Job(JobRefusal),
     /// A refusal that concerns minion keys, enrolments or the gateway.
     Key(KeyRefusal),

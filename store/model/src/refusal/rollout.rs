@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// The reason why a command on rollouts is refused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum RolloutRefusal {
-    #[error("the options of rollout {rollout} are invalid; see `saltern rollout start --help`")]
+    #[error("the options of rollout {rollout} are invalid; see `saltern apply --help`")]
     InvalidOptions { rollout: JobId },
     #[error(
         "cannot unfreeze rollout {rollout}, because its status is \"{status}\"; wait for it to \

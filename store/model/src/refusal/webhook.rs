@@ -31,10 +31,10 @@ pub enum WebhookRefusal {
     Exists { name: String },
     #[error(
         "the cluster has reached the limit of {WEBHOOKS_MAX} webhooks; delete unused ones with \
-         `saltern webhook delete`"
+         `saltern event webhook delete`"
     )]
     TooMany,
-    #[error("webhook {name} not found; see `saltern webhook list`")]
+    #[error("webhook {name} not found; see `saltern event webhook list`")]
     NotFound { name: String },
 }
 

@@ -447,7 +447,7 @@ impl fmt::Display for RolloutWait {
             Self::Approval { wave } => write!(out, "an operator to approve wave {wave}"),
             Self::Window { name, opens: None } => write!(out, "window {name}"),
             Self::Window { name, opens: Some(opens) } => {
-                write!(out, "window {name}, which opens at {:.19}Z", opens.to_string())
+                write!(out, "window {name}, which opens at {}", opens.to_the_second())
             }
             Self::Minions { purpose, count, minions, .. } => {
                 write!(out, "{}", name_some(minions))?;
@@ -463,7 +463,7 @@ impl fmt::Display for RolloutWait {
             }
             Self::PausedJob { jid } => write!(out, "an operator to resume job {jid}"),
             Self::Soak { until } => {
-                write!(out, "the end of the soak time at {:.19}Z", until.to_string())
+                write!(out, "the end of the soak time at {}", until.to_the_second())
             }
             Self::Url => write!(out, "the check of its URL"),
         }

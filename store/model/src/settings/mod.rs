@@ -51,7 +51,7 @@ const RANGE_ROWS: &[(&str, RangeInclusive<u64>)] = &[
     ("failback_per_second", 0..=COUNT_MAX),
     ("failback_seconds", 1..=SECONDS_MAX),
     ("file_recv_bytes_max", 0..=u64::MAX),
-    // Seven days is also the limit of `--ttl`.
+    // Seven days is also the limit of `--queue`.
     ("job_ttl_ms", 1_000..=7 * 24 * HOUR_MS),
     // The lower limit leaves room for the largest log entry.
     ("keep_events_bytes", 1 << 20..=u64::MAX),
@@ -103,7 +103,7 @@ pub struct Settings {
     /// A change takes effect immediately.
     pub keep_events_bytes: u64,
 
-    /// How long a minion can still accept a job that was submitted without `--ttl`, in
+    /// How long a minion can still accept a job that was submitted without `--queue`, in
     /// milliseconds. A minion that is offline for longer does not run the job.
     ///
     /// A change applies to jobs that are submitted afterwards.

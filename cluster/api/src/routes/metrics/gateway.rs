@@ -11,7 +11,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
 
     let is_closed = ports.as_ref().is_some_and(|ports| ports.state != GatewayState::Listening);
     let help = "1 if this master has `salt_gateway: true` but its ports for stock minions are \
-                closed, and 0 otherwise. `saltern gateway status` shows the reason";
+                closed, and 0 otherwise. `saltern cluster gateway status` shows the reason";
     register_gauge(registry, "gateway_closed", help, u64::from(is_closed));
 
     let help = "The number of stock minions that are connected to this master. A stock minion can \

@@ -1,15 +1,15 @@
-//! Metrics of the health of hosts, and of failed jobs and states.
+//! Metrics of the health of minions, and of failed jobs and states.
 //!
 //! The counters are part of the replicated state. All masters that have caught up therefore report
 //! the same values, and a restart does not reset them.
 
 use super::register_counter;
 use crate::routes::Api;
-use crate::routes::host::HostReader;
+use crate::routes::minion::MinionReader;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use saltern_api_types::host::{Condition, HostCounts};
+use saltern_api_types::minion::{Condition, MinionCounts};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,25 +17,25 @@ use std::time::Duration;
 /// is too busy to read.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Counts the hosts by condition. Returns `None` if that fails or takes too long.
-pub(crate) async fn count_hosts(api: &Arc<Api>) -> Option<HostCounts> {
-    let reading = api.read_unpinned(|api, tables| Ok(HostReader::new(api, tables).count_all()?));
+/// Counts the minions by condition. Returns `None` if that fails or takes too long.
+pub(crate) async fn count_minions(api: &Arc<Api>) -> Option<MinionCounts> {
+    let reading = api.read_unpinned(|api, tables| Ok(MinionReader::new(api, tables).count_all()?));
     let answer = tokio::time::timeout(COUNT_TIMEOUT, reading).await.ok()?.ok()?;
     Some(answer.0.value)
 }
 
-/// Registers the totals of failures, and the `counts` of hosts if they are known.
-pub(super) fn register(registry: &mut Registry, api: &Api, counts: Option<HostCounts>) {
-    let hosts = Family::<Vec<(&'static str, &'static str)>, Gauge>::default();
+/// Registers the totals of failures, and the `counts` of minions if they are known.
+pub(super) fn register(registry: &mut Registry, api: &Api, counts: Option<MinionCounts>) {
+    let minions = Family::<Vec<(&'static str, &'static str)>, Gauge>::default();
     if let Some(counts) = counts {
         for condition in Condition::ALL {
             let labels = vec![("condition", condition.as_str())];
-            hosts.get_or_create(&labels).set(i64::from(counts.of(condition)));
+            minions.get_or_create(&labels).set(i64::from(counts.of(condition)));
         }
     }
-    let help = "The number of hosts with the condition in the label `condition`. A host that is \
-                not healthy may have several conditions";
-    registry.register("hosts", help, hosts);
+    let help = "The number of minions with the condition in the label `condition`. A minion that \
+                is not healthy may have several conditions";
+    registry.register("minions", help, minions);
 
     // A master whose tables cannot be read stops, and reports that in other ways.
     let Ok(totals) = api.consensus.tables().failure_totals() else { return };

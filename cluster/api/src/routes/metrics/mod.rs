@@ -35,7 +35,7 @@ mod statistics_store;
 mod traffic;
 mod transports;
 
-pub(super) use health::count_hosts;
+pub(super) use health::count_minions;
 pub(super) use reactor::automation_statuses;
 pub(super) use stalls::find_stalled_work;
 
@@ -130,7 +130,7 @@ impl Metrics {
     }
 
     /// Collects all metrics of the master and returns them in the OpenMetrics text format.
-    /// `statuses` has the progress of the automations, `hosts` the counts by condition, and
+    /// `statuses` has the progress of the automations, `minions` the counts by condition, and
     /// `stalled` the stalls. All take too long to read here. Only the minions in `scope` are named.
     ///
     /// Fails only if a metric cannot be encoded.
@@ -139,7 +139,7 @@ impl Metrics {
         api: &Api,
         scope: &ReadScope,
         statuses: &BTreeMap<AutomationId, AutomationStatus>,
-        hosts: Option<saltern_api_types::host::HostCounts>,
+        minions: Option<saltern_api_types::minion::MinionCounts>,
         stalled: Option<&stalls::StalledWork>,
     ) -> Result<String, fmt::Error> {
         let mut registry = Registry::with_prefix("saltern");
@@ -188,7 +188,7 @@ impl Metrics {
         events::register(&mut registry, api);
         freezes::register(&mut registry, api);
         clock::register(&mut registry, api);
-        health::register(&mut registry, api, hosts);
+        health::register(&mut registry, api, minions);
         rollouts::register(&mut registry, api);
         machines::register(&mut registry, api);
         let rows = api.consensus.tables().automations();

@@ -29,13 +29,18 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     // Snapshot transfers.
     let help = "The amount of Raft snapshot data that this master has sent to other masters, in \
                 bytes";
-    register_counter(registry, "snapshot_sent_bytes", help, metered.snapshot_sent_bytes);
+    register_counter(registry, "raft_snapshot_sent_bytes", help, metered.snapshot_sent_bytes);
     let help = "The amount of Raft snapshot data that this master has received from other \
                 masters, in bytes";
-    register_counter(registry, "snapshot_received_bytes", help, metered.snapshot_received_bytes);
+    register_counter(
+        registry,
+        "raft_snapshot_received_bytes",
+        help,
+        metered.snapshot_received_bytes,
+    );
     let help = "The amount of data in incoming Raft snapshots that this master already had and \
                 did not need to transfer, in bytes";
-    register_counter(registry, "snapshot_reused_bytes", help, metered.snapshot_kept_bytes);
+    register_counter(registry, "raft_snapshot_reused_bytes", help, metered.snapshot_kept_bytes);
 
     // Sizes on disk.
     let bytes = || Unit::Bytes;
@@ -48,7 +53,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
 
     let machine = group.machine();
     registry.register_with_unit(
-        "snapshots",
+        "raft_snapshots",
         "The total size of the Raft snapshots that this master keeps, in bytes. Files that they \
          share with the cluster state are counted each time, so the actual disk usage can be \
          lower",
@@ -69,7 +74,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     let index = machine.snapshots().current().map_or(0, |snapshot| snapshot.manifest.applied);
     register_gauge(
         registry,
-        "snapshot_index",
+        "raft_snapshot_index",
         "The log index of the last entry that this master's newest Raft snapshot includes",
         index,
     );

@@ -4,7 +4,9 @@
 //! The grains and the pillar are read with the functions that the minion uses for its rules in
 //! `minion/states/src/run/start_rules.rs`. There, the first rule wins. Here, all are listed.
 
+use saltern_api_types::Resource;
 use saltern_api_types::obstacle::{Obstacle, ObstacleKind, Unchecked, UncheckedReason};
+use saltern_api_types::wording::{automation_command, shell_argument};
 use saltern_model::automation::window::WindowView;
 use saltern_model::automation::{AutomationId, PauseReason};
 use saltern_model::freeze::{NAMED_MAX, name_first, name_some};
@@ -23,9 +25,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The most characters that are shown of an entry that a minion has chosen.
 const ENTRY_CHARS_MAX: usize = 64;
-
-/// The maximum length of an argument in a suggested command, in bytes.
-const ARGUMENT_BYTES_MAX: usize = 200;
 
 /// What a minion's pillar says, or the reason why that is not known.
 pub(super) type PillarFacts = Result<PillarRestrictions, UncheckedReason>;
@@ -197,11 +196,15 @@ fn settings_of(grains: &Map, pillar: &PillarFacts) -> Vec<Setting> {
 impl Setting {
     /// Describes the setting as an obstacle of `minions`.
     fn describe(self, minions: Vec<MinionId>) -> Obstacle {
-        let target = if minions.len() > NAMED_MAX {
-            "TARGET".to_owned()
-        } else {
-            let ids: Vec<&str> = minions.iter().map(MinionId::as_str).collect();
-            format!("-L {}", shell_argument(&ids.join(","), "IDS"))
+        let ids: Vec<&str> = minions.iter().map(MinionId::as_str).collect();
+        let list = shell_argument(&ids.join(","), "");
+        let is_listed = minions.len() <= NAMED_MAX && !list.is_empty();
+        let run = |call: &str| {
+            if is_listed {
+                format!("run `salt -L {list} {call}`")
+            } else {
+                format!("run the function `{call}` on these minions")
+            }
         };
         let first = shell_argument(minions.first().map_or("", MinionId::as_str), "ID");
         let edit_pillar = |edit: &str, key: &str| {
@@ -234,13 +237,13 @@ impl Setting {
                 ObstacleKind::DisabledStates,
                 format!("state.disable has set the grain {DISABLED_RUNS_GRAIN}"),
                 format!("the runs of {entries}"),
-                format!("run `salt {target} state.enable {argument}`"),
+                run(&format!("state.enable {argument}")),
             ),
             Self::GrainsTestMode => (
                 ObstacleKind::TestMode,
                 "`test: true` is set in the grains".to_owned(),
                 real_runs,
-                format!("run `salt {target} grains.setval test False`"),
+                run("grains.setval test False"),
             ),
             Self::PillarTestMode => (
                 ObstacleKind::TestMode,
@@ -264,14 +267,12 @@ impl Setting {
                 ObstacleKind::NewerRevision,
                 format!("a newer revision of {environment} than the current one was applied"),
                 "runs of the same SLS at the current revision".to_owned(),
-                format!(
-                    "run `saltern files promote` if the newer revision is staged, publish it again \
-                     if a restore has lost it, or go back with `saltern plan {target} --at \
-                     REVISION`"
-                ),
+                "run `saltern files promote` if the newer revision is staged, publish it again if \
+                 a restore has lost it, or go back with the option `--at` of `saltern plan`"
+                    .to_owned(),
             ),
         };
-        Obstacle { kind, minions: Some(minions), source, blocks, remedy }
+        Obstacle { kind, minions: Some(minions), source, about: None, blocks, remedy }
     }
 }
 
@@ -294,7 +295,13 @@ impl OpenWork {
         let mut obstacles = Vec::new();
         let mut add = |kind: ObstacleKind, source: String, remedy: String| {
             let minions = self.minions.clone();
-            obstacles.push(Obstacle { kind, minions, source, blocks: blocks.clone(), remedy });
+            let window = self.window.as_ref().filter(|_| kind == ObstacleKind::ClosedWindow);
+            let about = Some(match window {
+                Some(window) => Resource::Automation(window.name.clone()),
+                None => self.work.resource(),
+            });
+            let blocks = blocks.clone();
+            obstacles.push(Obstacle { kind, minions, source, about, blocks, remedy });
         };
 
         // A rollback pauses open work, and resuming it would spread the revision again.
@@ -321,7 +328,7 @@ impl OpenWork {
                     add(ObstacleKind::Paused, source, resume_automation(id));
                 }
                 if *is_disabled {
-                    let remedy = "delete `enabled: false`, and run `saltern automation push FILE`";
+                    let remedy = "delete `enabled: false`, and run `saltern automation push`";
                     let source = format!("{subject} is disabled");
                     add(ObstacleKind::DisabledSchedule, source, remedy.to_owned());
                 }
@@ -354,7 +361,7 @@ impl OpenWork {
             let remedy = if window.paused {
                 resume_automation(&window.name)
             } else {
-                "wait, or change its times and run `saltern automation push FILE`".to_owned()
+                "wait, or change its times and run `saltern automation push`".to_owned()
             };
             let source = format!("window {} is {}", window.name, window.state_text());
             add(ObstacleKind::ClosedWindow, source, remedy);
@@ -364,6 +371,15 @@ impl OpenWork {
 }
 
 impl Work {
+    fn resource(&self) -> Resource {
+        match self {
+            Self::Automation { id, .. } => Resource::Automation(id.clone()),
+            Self::Batch { jid, .. } => Resource::Job(*jid),
+            Self::Orchestration { jid, .. } => Resource::Orchestration(*jid),
+            Self::Rollout { id, .. } => Resource::Rollout(*id),
+        }
+    }
+
     /// Names the work for a message, as in `schedule nightly`.
     fn subject(&self) -> String {
         match self {
@@ -376,25 +392,7 @@ impl Work {
 }
 
 fn resume_automation(id: &AutomationId) -> String {
-    format!("run `saltern automation resume {}`", shell_argument(&id.0, "NAME"))
-}
-
-/// Returns `text` as one argument of a shell command, or else `placeholder`. Operators paste these
-/// commands, and a minion chooses its grains.
-fn shell_argument(text: &str, placeholder: &str) -> String {
-    let consists_of = |marks: &str| {
-        text.chars().all(|letter| letter.is_ascii_alphanumeric() || marks.contains(letter))
-    };
-
-    if text.is_empty() || text.len() > ARGUMENT_BYTES_MAX || text.starts_with('-') {
-        placeholder.to_owned()
-    } else if consists_of("-_.,/") {
-        text.to_owned()
-    } else if consists_of("-_.,/*?[]: ") {
-        format!("'{text}'")
-    } else {
-        placeholder.to_owned()
-    }
+    format!("run `{}`", automation_command("resume", id))
 }
 
 #[cfg(test)]
@@ -530,7 +528,7 @@ mod tests {
 
         assert_eq!(obstacles.len(), 1);
         assert_eq!(obstacles[0].kind, ObstacleKind::NewerRevision);
-        assert!(obstacles[0].remedy.contains("`saltern plan -L a --at REVISION`"));
+        assert!(obstacles[0].remedy.contains("the option `--at` of `saltern plan`"));
         assert_lines(
             &unchecked.iter().map(ToString::to_string).collect::<Vec<_>>(),
             &["(b): the applied revisions", "(a, b): some batches", "(a, b): `test`"],

@@ -2,7 +2,7 @@
 //!
 //! Each handler parses its query and calls a function that the web UI uses too. Only the hosts that
 //! the operator may read are shown, counted or averaged. Statistics are not part of the replicated
-//! state, so a master responds from its own copy, whatever the revision of the response.
+//! state, so a master responds from its own copy, whatever the log index of the response.
 
 mod marks;
 mod query;

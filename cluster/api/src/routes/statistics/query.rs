@@ -66,6 +66,7 @@ pub(super) fn host_request(
     query: HostGraphQuery,
     now: LogicalTime,
 ) -> Result<GraphRequest, HttpError> {
+    let period = parse_period(&query, now)?;
     let choice = match (query.graph, query.series) {
         (None, None) => Choice::All,
         (Some(names), None) => Choice::Named(names.split(',').map(str::to_owned).collect()),
@@ -76,10 +77,32 @@ pub(super) fn host_request(
     };
 
     Ok(GraphRequest {
-        period: Period::parse(query.last.as_deref(), query.until.as_deref(), now)?,
+        period,
         choice,
         points: in_range("points", query.points.unwrap_or(POINTS_DEFAULT), POINTS)?,
     })
+}
+
+/// Parses the period, which has either a length or a start. Fails if it has both, or if it does not
+/// start before its end.
+fn parse_period(query: &HostGraphQuery, now: LogicalTime) -> Result<Period, HttpError> {
+    let until = query.until.as_deref();
+    let Some(since) = &query.since else { return Period::parse(query.last.as_deref(), until, now) };
+    if query.last.is_some() {
+        return Err(invalid("`last` and `since` both choose the period's start; give only one"));
+    }
+
+    let parse = |text: &str| LogicalTime::parse(text, now).map_err(invalid);
+    let start = parse(since)?;
+    let end = until.map_or(Ok(now), parse)?;
+    let seconds = end.since(start).as_secs();
+    if seconds == 0 {
+        return Err(invalid(format!(
+            "the period starts at {}, which is not before its end; choose an earlier start",
+            start.to_the_second()
+        )));
+    }
+    Period::parse(Some(duration::write_millis(seconds * 1_000).as_str()), until, now)
 }
 
 /// Returns the target, or `None` for all hosts. Fails if only its options are given.
@@ -92,8 +115,8 @@ pub(super) fn group_request(
     query: GroupQuery,
     now: LogicalTime,
 ) -> Result<GraphRequest, HttpError> {
-    let GroupQuery { last, until, graph, series, points, .. } = query;
-    host_request(HostGraphQuery { last, until, graph, series, points }, now)
+    let GroupQuery { last, since, until, graph, series, points, .. } = query;
+    host_request(HostGraphQuery { last, since, until, graph, series, points }, now)
 }
 
 /// Returns the target, or `None` for all hosts. Fails if only its options are given.
@@ -286,5 +309,20 @@ mod tests {
         assert_eq!(choose("munin:users,swap").unwrap(), [graph("munin:users")]);
         let error = format!("{:?}", choose("cpus").unwrap_err());
         assert!(error.contains("in this period; choose from cpu, swap, munin:users"), "{error}");
+    }
+
+    #[test]
+    fn a_start_gives_the_period_its_length() {
+        let now = LogicalTime::ZERO.plus(Duration::from_secs(86_400));
+        let hours = |since: &str, until: Option<&str>| {
+            let since = Some(since.to_owned());
+            let until = until.map(str::to_owned);
+            let query = HostGraphQuery { since, until, ..HostGraphQuery::default() };
+            parse_period(&query, now).ok().map(|period| period.last.as_secs() / 3_600)
+        };
+
+        assert_eq!(hours("2h", None), Some(2));
+        assert_eq!(hours("1970-01-01T18:00", Some("1h")), Some(5));
+        assert_eq!(hours("1h", Some("2h")), None);
     }
 }

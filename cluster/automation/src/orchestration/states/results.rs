@@ -169,7 +169,7 @@ impl Absence {
             ),
             Self::Frozen => format!(
                 "automatic runs are frozen on {minions}, so the job {jid} applied no state there; \
-                 start the orchestration again once `saltern freezes` no longer lists that freeze"
+                 start the orchestration again once `saltern status` no longer lists that freeze"
             ),
             Self::KeyRemoved => {
                 format!("the key of {minions} was deleted or rejected during the job {jid}")

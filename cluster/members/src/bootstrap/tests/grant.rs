@@ -216,7 +216,7 @@ async fn handle_join(
 
     let as_of = first_master.tables.time();
     let answer: Answer<JoinGrant> = Answer {
-        revision,
+        log_index: revision,
         as_of,
         stale_ms: None,
         master: first_master.credentials.name.clone(),

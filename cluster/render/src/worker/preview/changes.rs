@@ -6,6 +6,7 @@ use super::inputs::{Input, Inputs};
 use super::task::{FoundChange, Side, Sides, Verdict};
 use crate::placeholder::{key_name, packed_map};
 use lru::LruCache;
+use saltern_api_types::equal_changes::replace_word;
 use saltern_api_types::preview::{ID_PLACEHOLDER, PreviewChange, PreviewChangeKind, PreviewDetail};
 use saltern_sls::Error;
 use saltern_sls::compile::{State, affects_result, is_requisite};
@@ -211,18 +212,7 @@ pub(super) fn verdict_of(
 
 /// Returns `text` with `<id>` wherever it has the id of `minion` as a whole word.
 pub(crate) fn without_id(text: &str, minion: &MinionId) -> String {
-    let mut general = String::new();
-    let mut copied = 0;
-    for (start, id) in text.match_indices(minion.as_str()) {
-        let end = start + id.len();
-        if !text[..start].ends_with(char::is_alphanumeric)
-            && !text[end..].starts_with(char::is_alphanumeric)
-        {
-            general.extend([&text[copied..start], ID_PLACEHOLDER]);
-            copied = end;
-        }
-    }
-    general + &text[copied..]
+    replace_word(text, minion.as_str(), ID_PLACEHOLDER)
 }
 
 fn with_keys(change: PreviewChange, minion: &MinionId) -> FoundChange {

@@ -105,7 +105,8 @@ async fn recovery_keeps_surviving_revisions_and_a_restore_brings_back_all() -> a
         current_commit(&test_cluster, 0).await? == Some(second.commit)
             && has_revision(&test_cluster, 0, &first)
     );
-    wait_for_cli_output(&test_cluster, 0, "cluster status", "has every revision").await?;
+    wait_for_cli_output(&test_cluster, 0, "cluster status -o ndjson", r#""files":{"missing":0"#)
+        .await?;
 
     // A restore from the backup brings back all revisions, including the lost one.
     test_cluster.kill_master(0)?;

@@ -73,7 +73,7 @@ async fn a_lagging_master_is_reported_and_not_counted(
     )
     .await?;
     wait_for_cli_output(test_cluster, 2, "files show copy", "does not have revision").await?;
-    let save = format!("snapshot save {}", test_cluster.dir.path().join("archive").display());
+    let save = format!("backup save {}", test_cluster.dir.path().join("archive").display());
     wait_for_cli_output(
         test_cluster,
         2,

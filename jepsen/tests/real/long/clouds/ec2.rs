@@ -7,7 +7,7 @@ use saltern_wire::Value;
 use saltern_wire::io::Clock;
 use serde_json::json;
 
-const APPLY: &str = "saltern machine apply map --island test --no-wait";
+const APPLY: &str = "saltern machine apply map --island test --async";
 
 /// Starts moto, and a cluster with the provider `aws` and the profile `web`. Also returns the ids
 /// of the objects in moto's account.
@@ -166,7 +166,7 @@ async fn a_profile_that_changes_between_attempts_creates_no_second_instance() ->
     let (mut aws, cloud, _) = start(1).await?;
     aws.call(json!(["hide_new_instances", true]))?;
     aws.call(json!(["inject", "RunInstances", vec!["drop"; 100]]))?;
-    let mut create = cloud.spawn("saltern machine create web a --no-wait")?;
+    let mut create = cloud.spawn("saltern machine create web a --async")?;
     cloud.retry("grep 'has not answered' output")?;
 
     // A job that has read the old profile must not get an answer, so one more is dropped.

@@ -14,7 +14,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 const DUMP_RECORDS: &str = "
 set -e
 saltern event list --limit 1000 -o ndjson > $LAB/events
-saltern audit -o json > $LAB/audit
+saltern audit --limit 1000 -o json > $LAB/audit
 for jid in $(saltern job list --limit 1000 -o table | grep -o '^ *[0-9]\\{20\\}'); do
     saltern job show $jid -o json || true
 done > $LAB/returns";
@@ -122,7 +122,7 @@ impl Drop for Provider {
 
 /// Applies the file `map`, and checks that exactly these machines fail, with these messages.
 fn check_failures(cloud: &Cloud, failures: &[(&str, &str)]) -> anyhow::Result<()> {
-    let operation = cloud.json("saltern machine apply map --island test --no-wait -o json", 1)?;
+    let operation = cloud.json("saltern machine apply map --island test --async -o json", 1)?;
 
     for task in operation["tasks"].as_array().context("no tasks")? {
         let failure = failures.iter().find(|(name, _)| task["name"] == *name);

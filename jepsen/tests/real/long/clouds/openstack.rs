@@ -115,7 +115,7 @@ fn only_a_throttled_creation_is_repeated(nova: &mut Provider, cloud: &Cloud) -> 
     for (name, fault, expected) in [("c", "throttle", 2), ("d", "drop", 1), ("e", "5xx", 1)] {
         let before = nova.requests()?[CREATE].as_u64().unwrap_or_default();
         nova.call(json!(["inject", CREATE, [fault]]))?;
-        cloud.run(&format!("saltern machine create web {name} --no-wait"))?;
+        cloud.run(&format!("saltern machine create web {name} --async"))?;
         assert_eq!(nova.requests()?[CREATE], before + expected, "{fault}");
     }
 

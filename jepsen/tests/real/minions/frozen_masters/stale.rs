@@ -135,9 +135,9 @@ impl ReplyTally {
         self.fresh += 1;
         if !is_up_to_date(&reply.value) {
             self.wrong.push(format!(
-                "after {} ms, consistent={is_consistent}, revision {}",
+                "after {} ms, consistent={is_consistent}, log index {}",
                 elapsed.as_millis(),
-                reply.revision
+                reply.log_index
             ));
         }
     }

@@ -258,7 +258,7 @@ impl ProxiedCluster {
             &minion.environment,
         )?;
 
-        self.shell.retry("saltern minion list | grep 'minion-2: cloned'")?;
+        self.shell.retry("saltern minion list | grep 'minion-2  *cloned'")?;
         Ok(())
     }
 

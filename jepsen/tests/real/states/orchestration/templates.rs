@@ -124,7 +124,7 @@ async fn check_python_files(settings: &str) -> anyhow::Result<()> {
         |text: &str| shell.run(&format!("saltern event send note '{}'", json!({ "text": text })));
 
     send("a://me:pw@b;id")?;
-    shell.retry("saltern reactor history note | grep -F 'from an event adds a command'")?;
+    shell.retry("saltern automation history note | grep -F 'from an event adds a command'")?;
     shell.run("test ! -e $LAB/reacted")?;
 
     send("a://me:pw@b")?;

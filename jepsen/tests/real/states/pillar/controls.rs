@@ -35,7 +35,7 @@ async fn a_blackout_in_the_pillar_stops_every_job_that_is_not_on_its_whitelist()
         "salt minion-1 state.apply touch 'pillar={minion_blackout: false}'",
         "salt -b 1 minion-1 state.apply touch",
         "salt minion-1 mine.send cmd.run \"touch $LAB/ran\"",
-        "saltern deploy minion-1 touch",
+        "saltern apply minion-1 touch --queue 90d --yes",
         "salt minion-1 state.request touch",
     ]
     .into_iter()
@@ -98,7 +98,7 @@ async fn a_broken_pillar_stops_no_command() -> Result<()> {
 
     let unknown =
         "cannot check whether its current pillar forbids changes: that pillar does not render";
-    check_refused(&lab, "saltern deploy minion-1 touch", unknown)?;
+    check_refused(&lab, "saltern apply minion-1 touch --queue 90d --yes", unknown)?;
     let missing =
         "mine_functions in the pillar: the pillar does not render; call pillar.ls to see the error";
     check_refused(&lab, "salt minion-1 mine.update", missing)

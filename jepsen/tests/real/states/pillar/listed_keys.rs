@@ -43,7 +43,7 @@ fn in_runners_of_an_admin(lab: &PillarLab) -> Result<()> {
         "salt-run cache.pillar 'role:d*' pillar",
         "salt-run manage.up tgt=I@role:db tgt_type=compound",
         "salt-run match.compound_matches I@role:db minion-1",
-        "saltern mine get -I role:db listed",
+        "saltern minion mine -I role:db listed",
     ] {
         let printed = lab.check_output(line, 0, &["minion-1"])?;
         ensure!(!printed.contains("minion-2"), "{line}: {printed}");

@@ -199,7 +199,8 @@ fn read_everything(lab: &PillarLab) -> Result<()> {
              '{cookie}'; done"
         ),
         // Replay the events in the background until the one of `mine.send` has arrived.
-        "saltern event watch --from 1.0 -o ndjson > $LAB/events & until grep -q mine.send $LAB/events; do kill -0 $! || exit; sleep .1; done
+        "saltern event follow --after 1.0 -o ndjson > $LAB/events &
+         until grep -q mine.send $LAB/events; do kill -0 $! || exit; sleep .1; done
          kill $!; cat $LAB/events",
     ] {
         record_output(lab, line, "(secret)")?;
@@ -210,8 +211,8 @@ fn read_everything(lab: &PillarLab) -> Result<()> {
         "SALTERN_MINION_CONFIG=$LAB/minion-1/minion.yaml salt-call -l debug state.apply db",
         "it is (secret)",
     )?;
-    record_output(lab, "saltern audit; saltern secret list", "secret.set")?;
-    lab.run("cd $LAB; saltern debug bundle bundle && tar -xOf bundle >> exits").map(drop)
+    record_output(lab, "saltern audit --limit 1000; saltern secret list", "secret.set")?;
+    lab.run("cd $LAB; saltern doctor --bundle bundle && tar -xOf bundle >> exits").map(drop)
 }
 
 /// The fields of a stored return that are needed to expand it.
@@ -228,7 +229,7 @@ impl Encoded for ReturnRow {
 /// Saves a backup and writes its rows uncompressed to `$LAB/rows`. Backups, tables and state runs
 /// are compressed, which would hide a leaked secret from `grep`.
 pub(super) fn save_rows(lab: &PillarLab) -> Result<()> {
-    lab.run("saltern snapshot save $LAB/archive")?;
+    lab.run("saltern backup save $LAB/archive")?;
     let dir = lab.test_cluster.dir.path();
     let mut plain = Vec::new();
     let mut returns = 0;

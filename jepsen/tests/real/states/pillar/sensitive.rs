@@ -61,8 +61,8 @@ schedule:
     enabled: false
 ";
 
-/// The command that runs the saved command.
-const RUN_SAVED: &str = "saltern command run deploy -t 120";
+/// The command that runs the saved job.
+const RUN_SAVED: &str = "saltern job saved run deploy -t 120";
 
 /// An argument that is not sensitive. Finding it proves that a search can see into its place.
 const CONTROL: &str = "Walrus3-control";
@@ -111,7 +111,7 @@ async fn check_sensitive_values(lab: &mut PillarLab) -> Result<()> {
     let search = "grep -raoP '.{0,80}Zebra7.{0,40}' master-1 minion-1/log rows reads";
     lab.check_output(&format!("cd $LAB; LC_ALL=C {search}"), 1, &[])?;
 
-    // The saved command was sealed before the rotation, and the backup was taken after it.
+    // The saved job was sealed before the rotation, and the backup was taken after it.
     let archive = lab.test_cluster.dir.path().join("archive");
     lab.test_cluster.kill_master(0)?;
     std::fs::remove_dir_all(lab.test_cluster.cluster.fleet.masters[0].data())?;
@@ -165,12 +165,12 @@ fn pass_credentials(lab: &PillarLab) -> Result<()> {
     let token = lab.run(
         "saltern token create limited --role operator --function cmd.run_stdout --target '*'",
     )?;
-    lab.run(&format!("saltern command save fetch minion-1 {COMMAND}"))?;
+    lab.run(&format!("saltern job saved create fetch minion-1 {COMMAND}"))?;
     for line in [
         format!("salt minion-1 {COMMAND}"),
         format!("saltern run --follow minion-1 {COMMAND}"),
         format!("SALTERN_TOKEN={token} salt minion-1 {}", COMMAND.replace("run", "run_stdout")),
-        "saltern command run fetch -t 120".into(),
+        "saltern job saved run fetch -t 120".into(),
     ] {
         let printed = lab.check_output(&line, 0, &[SHOWN])?;
         ensure!(!printed.contains("Zebra7"), "{printed}");
@@ -186,11 +186,11 @@ fn pass_credentials(lab: &PillarLab) -> Result<()> {
     .map(drop)
 }
 
-/// Stores a plan, a schedule and a command, rotates the cluster encryption key, and runs each.
+/// Stores a plan, a schedule and a job, rotates the cluster encryption key, and runs each.
 fn use_stored_calls_after_a_rotation(lab: &PillarLab) -> Result<()> {
     let plan = plan(lab, "plan")?;
     lab.run(&format!(
-        "saltern command save deploy minion-1 state.apply use pillar='{}'",
+        "saltern job saved create deploy minion-1 state.apply use pillar='{}'",
         pillar("saved")
     ))?;
 
@@ -207,7 +207,7 @@ fn use_stored_calls_after_a_rotation(lab: &PillarLab) -> Result<()> {
     lab.run(RUN_SAVED)?;
     wait_for_password(lab, "saved")?;
 
-    let jid = lab.run("saltern schedule run nightly | grep -om1 '[0-9]\\{20\\}' | head -1")?;
+    let jid = lab.run("saltern automation run nightly | grep -om1 '[0-9]\\{20\\}' | head -1")?;
     lab.retry(&format!("saltern job show {jid} | grep Succeeded"))?;
     wait_for_password(lab, "schedule")
 }
@@ -237,7 +237,7 @@ fn start_a_rollout(lab: &PillarLab) -> Result<()> {
     let plan = plan(lab, "rollout")?;
     lab.check_output(
         &format!(
-            "! saltern rollout start {plan} --check http://127.0.0.1:1/Zebra7-check --no-rollback \
+            "! saltern apply {plan} --waves --check http://127.0.0.1:1/Zebra7-check --no-rollback \
              --yes"
         ),
         0,
@@ -247,7 +247,7 @@ fn start_a_rollout(lab: &PillarLab) -> Result<()> {
 }
 
 /// Writes a viewer's responses to `$LAB/reads`. It requests every route that has no parameter, or
-/// whose parameter is the id of a job, of the minion, of the schedule or of the saved command.
+/// whose parameter is the id of a job, of the minion, of the schedule or of the saved job.
 fn read_as_a_viewer(lab: &PillarLab) -> Result<()> {
     let curl = lab.curl();
     let token = lab.run("saltern token create reader --role viewer")?;

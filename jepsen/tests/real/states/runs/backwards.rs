@@ -33,7 +33,7 @@ async fn a_waiting_orchestration_does_not_undo_a_rollout() -> anyhow::Result<()>
     push_version(&lab, 1)?;
     lab.write("automation.yaml", SCHEDULE)?;
     lab.shell.run("saltern automation push $LAB/automation.yaml --yes")?;
-    lab.shell.run("saltern schedule run late")?;
+    lab.shell.run("saltern automation run late")?;
     lab.shell.retry("test -e $LAB/began")?;
     let jid =
         lab.shell.retry("saltern orchestration list -o table | grep -om1 '^[0-9]\\{20\\}'")?;
@@ -41,7 +41,7 @@ async fn a_waiting_orchestration_does_not_undo_a_rollout() -> anyhow::Result<()>
     push_version(&lab, 2)?;
     let fix = plan(&lab, "")?;
     let options = "--waves 100% --healthy-for 0s --soak 0s --yes";
-    lab.shell.run(&format!("saltern rollout start {fix} {options} && grep -x 2 $LAB/app"))?;
+    lab.shell.run(&format!("saltern apply {fix} {options} && grep -x 2 $LAB/app"))?;
 
     lab.shell.run("salt minion-1 event.send shop/go")?;
     lab.shell.check_output(&format!("saltern orchestration follow {jid}"), 1, &[])?;

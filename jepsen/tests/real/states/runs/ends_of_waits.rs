@@ -40,7 +40,7 @@ async fn an_orchestration_goes_on_after_an_operator_gives_up_on_a_dead_host() ->
     lab.push()?;
     lab.shell.run("salt-run --async state.orchestrate steps")?;
     lab.shell.retry("test -e $LAB/hit")?;
-    let jid = lab.shell.run(&format!("saltern job active | {FIRST_JID}"))?;
+    let jid = lab.shell.run(&format!("saltern job list --active | grep cmd.run | {FIRST_JID}"))?;
     lab.shell.retry(&format!("saltern job why {jid} | grep 'still running'"))?;
 
     let process = lab.test_cluster.cluster.fleet.minions[1].process.take();
@@ -53,7 +53,7 @@ async fn an_orchestration_goes_on_after_an_operator_gives_up_on_a_dead_host() ->
     lab.shell.check_output(&format!("! {give_up} < /dev/null"), 0, &["may still be running"])?;
     let given_up = lab.shell.run(&format!("{give_up} --yes -o json"))?;
     let schemas = tempfile::tempdir()?;
-    lab.shell.run(&format!("saltern schemas {}", schemas.path().display()))?;
+    lab.shell.run(&format!("saltern generate schemas {}", schemas.path().display()))?;
     schema::validate(&schemas.path().join("job-give-up.json"), &[given_up.parse()?])?;
     lab.shell.retry("test -e $LAB/handled")?;
     lab.shell.check_output("saltern audit --action job.give_up", 0, &["minion-2"])?;
@@ -95,7 +95,7 @@ async fn a_rollout_ends_although_a_state_hangs() -> anyhow::Result<()> {
     let plan = lab.shell.run(&format!("saltern job list --limit 1 | {FIRST_JID}"))?;
 
     let options = "--waves 100% --budget 2 --time-limit 10s --yes";
-    let start = format!("saltern rollout start {plan} {options}");
+    let start = format!("saltern apply {plan} {options}");
     lab.shell.check_output(&start, 1, &["was still applying states at the time limit"])?;
 
     lab.shell.run("touch $LAB/gate").map(drop)

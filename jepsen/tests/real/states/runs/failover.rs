@@ -85,7 +85,8 @@ pub async fn runs_keep_revision_and_pillar(
         // runs back.
         lock_file.lock()?;
         let jid = lab.shell.run(
-            "saltern run -t 120 --ttl 10m --async '*' state.apply run | grep -om1 '[0-9]\\{20\\}'",
+            "saltern run -t 120 --queue 10m --async '*' state.apply run | \
+             grep -om1 '[0-9]\\{20\\}'",
         )?;
 
         // The first state creates one file in `marks` for each minion and version.

@@ -18,7 +18,7 @@ async fn only_a_good_run_of_an_sls_gives_a_host_its_fix() -> anyhow::Result<()> 
     let lab = StateLab::up(1, 1).await?;
     lab.write("salt/motd.sls", "motd: test.nop")?;
     push_version(&lab, 1)?;
-    lab.shell.check_output(LACKING, 1, &["not recorded", "lacking on 1 of 1 host"])?;
+    lab.shell.check_output(LACKING, 1, &["not recorded", "lacking on 1 of 1 minion"])?;
     lab.shell.run(&format!("salt minion-1 state.apply app && {LACKING}"))?;
 
     // Neither another SLS, nor a dry run, nor a part of the SLS counts.
@@ -41,7 +41,7 @@ async fn only_a_good_run_of_an_sls_gives_a_host_its_fix() -> anyhow::Result<()> 
     // The revision outlasts the usual number of pushes.
     lab.shell
         .run("for n in $(seq 21); do echo $n > $LAB/salt/n; saltern files push $LAB/salt; done")?;
-    lab.shell.run(&format!("saltern files log -o ndjson | grep {good} | grep '\"hosts\":1'"))?;
+    lab.shell.run(&format!("saltern files log -o ndjson | grep {good} | grep '\"minions\":1'"))?;
     lab.shell.run("saltern files log | awk 'NR == 2 { print $NF }' | grep -x n").map(drop)
 }
 
@@ -74,7 +74,7 @@ async fn the_pillar_is_recorded_and_a_token_sees_only_its_own_hosts() -> anyhow:
     lab.write("pillar/payroll.sls", "version: 2")?;
     lab.shell.run("saltern files push $LAB/pillar --pillar && salt minion-1 state.apply motd")?;
     let lacking = "saltern minion revisions --pillarenv base --lacking";
-    lab.shell.check_output(lacking, 1, &["minion-2  motd", "lacking on 1 of 2 hosts"])?;
+    lab.shell.check_output(lacking, 1, &["minion-2  motd", "lacking on 1 of 2 minions"])?;
     lab.shell.run(&format!("{lacking} {first} && saltern minion revisions --lacking"))?;
     lab.shell.run("saltern files log --pillar | grep payroll.sls")?;
 
@@ -83,7 +83,7 @@ async fn the_pillar_is_recorded_and_a_token_sees_only_its_own_hosts() -> anyhow:
     let hosts = as_eve("minion revisions 'minion-*'")?;
     ensure!(hosts.contains("minion-1") && !hosts.contains("minion-2"), "{hosts}");
     let log = as_eve("files log --pillar -o ndjson")?;
-    ensure!(!log.contains("payroll") && log.matches("\"hosts\":1").count() == 1, "{log}");
+    ensure!(!log.contains("payroll") && log.matches("\"minions\":1").count() == 1, "{log}");
     Ok(())
 }
 

@@ -46,7 +46,7 @@ async fn the_batch_of_a_schedule_is_named_by_a_pause_and_paused_by_a_freeze() ->
     let lab = lab_with_bad_change().await?;
     lab.write("automation.yaml", SCHEDULE)?;
     lab.shell.run("saltern automation push $LAB/automation.yaml --yes")?;
-    lab.shell.run("saltern schedule run nightly")?;
+    lab.shell.run("saltern automation run nightly")?;
     lab.shell.retry("test -s $LAB/hit")?;
 
     let parts = ["is a batch that still starts minions", "saltern job pause"];
@@ -68,7 +68,11 @@ async fn a_rollback_passes_over_revisions_that_no_host_has_run() -> anyhow::Resu
     lab.write("salt/unrelated.txt", "a later save")?;
     lab.push()?;
 
-    lab.shell.check_output("saltern files rollback --yes", 0, &["that is last good on a host"])?;
+    lab.shell.check_output(
+        "saltern files rollback --yes",
+        0,
+        &["that is last good on a minion"],
+    )?;
 
     lab.shell.run("salt minion-1 state.apply app && grep -x 1 $LAB/app").map(drop)
 }
@@ -113,7 +117,7 @@ async fn an_automatic_run_that_waits_on_its_host_is_refused_after_a_rollback_or_
     let overtake = |command: &str, expected: &str| -> anyhow::Result<()> {
         lab.shell.run("rm -f $LAB/hit $LAB/gate && saltern run --async '*' state.apply busy")?;
         lab.shell.retry("test -s $LAB/hit")?;
-        lab.shell.run("saltern schedule run nightly")?;
+        lab.shell.run("saltern automation run nightly")?;
         let ticket = "find $LAB -path '*/states.queue/*' -printf '%f\\n' | grep -x '[0-9]*'";
         lab.shell.retry(ticket)?;
         let jid = lab.shell.run(ticket)?;

@@ -289,7 +289,7 @@ impl Applying<'_> {
                 .filter(|last| last.is_newer_than(own))
         {
             return Err(format!(
-                "{REFUSED}the newer deployment {newer} has already run on this minion; no action \
+                "{REFUSED}the newer queued job {newer} has already run on this minion; no action \
                  is needed"
             ));
         }

@@ -1,31 +1,32 @@
-//! `saltern automation`, `saltern reactor` and `saltern event why`: define the reactor's rules, and
-//! find out what they have done or would do.
+//! `saltern automation` and `saltern event why`: define rules, schedules, returners, windows and
+//! peer calls, and find out what they have done or would do.
 //!
-//! `automation` manages definitions of every kind. `reactor` is about the reactions of rules. The
-//! submodules have the commands for schedules, beacons, returners and peers.
+//! The names of all kinds are distinct, so a command that takes a name needs no kind.
 
+mod history;
+mod kind;
+mod list;
 pub(super) mod minions;
 mod pages;
-pub(super) mod peer;
-pub(super) mod returner;
-pub(super) mod schedule;
-pub(super) mod window;
 
+use super::lookup::one_of;
 use super::{CliError, Session};
+use crate::output::List;
 use crate::output::style::sanitize;
-use crate::output::{Format, text};
-use pages::{AutomationPage, AutomationsPage, ConfigPage, HistoryPage, TrialsPage};
-use saltern_api_types::JobPage;
+use kind::Kind;
+use pages::{AutomationPage, ConfigPage, TrialsPage};
 use saltern_api_types::automation::Trial;
 use saltern_api_types::endpoints::{
-    Call, Endpoint, ExplainEvent, ExportAutomations, ListAutomations, ListJobs, ListReactions,
-    PauseAutomation, PushAutomations, ResumeAutomation, RetryReaction, ShowAutomation, TryRule,
+    Call, Endpoint, ExplainEvent, ExportAutomations, ListAutomations, ListJobs, PauseAutomation,
+    PushAutomations, ResetSchedule, ResumeAutomation, RetryReaction, RunSchedule, ShowAutomation,
+    TryRule,
 };
-use saltern_api_types::query::{JobListQuery, ReactionsQuery};
+use saltern_api_types::query::JobListQuery;
 use saltern_api_types::reactor::{
     AutomationChanges, AutomationView, EventReport, PushAutomationsRequest, RetryReactionRequest,
-    TryRuleRequest, is_rule, kind_word,
+    TryRuleRequest,
 };
+use saltern_api_types::{ApiErrorCode, JobPage};
 use saltern_model::automation::AutomationId;
 use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord};
 use saltern_wire::event::Cursor;
@@ -33,44 +34,119 @@ use saltern_wire::text::plural;
 use saltern_wire::{LogicalTime, Value};
 use std::path::{Path, PathBuf};
 
+/// The end of `saltern automation --help`.
+const AFTER_HELP: &str = "\
+To find out why a rule does not fire:
+  # Has the event arrived, and what is its id?
+  saltern event list --tag 'deploy/*'
+  # Why has each rule reacted to it, or not?
+  saltern event why 4711.0
+  # What has the rule done, skipped or failed to do?
+  saltern automation history 'deploy/*'
+  # What would the rule do with its current files?
+  saltern automation try 'deploy/*'";
+
 /// The subcommands of `saltern automation`.
 #[derive(Debug, clap::Subcommand)]
+#[command(after_help = AFTER_HELP)]
 pub enum AutomationCommand {
-    /// Replace the cluster's rules, schedules, returners and permissions of peers
+    /// List rules, schedules, returners, windows, peer calls or beacons
+    ///
+    /// With a TARGET, the command asks those minions for their own schedules or beacons. That runs
+    /// the function schedule.job_status or beacons.status, and the exit codes are those of
+    /// `saltern run`.
+    ///
+    /// The callers and functions of peer calls are regular expressions. To see the jobs that one
+    /// minion has started, run `saltern job list --user 'minion ID'`.
+    #[command(after_help = "Examples:\n  saltern automation list\n  \
+                            saltern automation list --kind schedule\n  \
+                            saltern automation list --kind beacon 'web-*'")]
+    List(list::ListArguments),
+    /// Show one automation: its state, totals, last failure and definition
+    #[command(after_help = "Example:\n  saltern automation show 'salt/minion/*/start'")]
+    Show {
+        /// The automation's name, as shown by `saltern automation list`
+        name: String,
+    },
+    /// List the reactions of a rule or the runs of a schedule, newest first
+    ///
+    /// The list also has the events and the occurrences that were skipped, with the reason.
+    #[command(after_help = "Examples:\n  saltern automation history 'salt/minion/*/start'\n  \
+                            saltern automation history nightly --limit 5")]
+    History(history::HistoryArguments),
+    /// Replace the cluster's rules, schedules, returners, windows and peer calls
     ///
     /// The file has keys of a Salt master, such as `reactor`, `schedule`, `event_return` and
-    /// `peer`. The command shows the difference, and asks before it changes anything. Definitions
-    /// that the file does not contain are deleted. One that keeps its name continues where it is,
-    /// and a new one begins now.
+    /// `peer`, and the key `windows`. The command shows the difference, and asks before it changes
+    /// anything. Definitions that the file does not contain are deleted. One that keeps its name
+    /// continues where it is, and a new one begins now.
     #[command(after_help = "Examples:\n  saltern automation push automation.yaml\n  saltern \
                             automation push automation.yaml --dry-run")]
     Push(PushArguments),
     /// Print the cluster's definitions as a file that you can edit and push
     #[command(after_help = "Example:\n  saltern automation export > automation.yaml")]
     Export,
-    /// List all rules, schedules, returners and other automations, with their state and lag
-    #[command(after_help = "Example:\n  saltern automation list")]
-    List,
-    /// Show one automation: its state, lag, totals, last failure and definition
-    #[command(after_help = "Example:\n  saltern automation show 'salt/minion/*/start'")]
-    Show {
-        /// The automation's name, as shown by `saltern automation list`
-        name: String,
-    },
     /// Stop an automation from acting
     ///
     /// Events wait for a paused rule or returner until they expire. A paused schedule does not run,
-    /// and while `peers` is paused, every peer call is refused. The jobs of a rule that still await
-    /// their turn wait too. Other open jobs continue, and `--all` names the batches among them.
-    #[command(after_help = "Example:\n  saltern automation pause 'salt/minion/*/start'")]
+    /// a paused window stays closed, and while `peers` is paused, every peer call is refused. The
+    /// jobs of a rule that still await their turn wait too. Other open jobs continue, and `--all`
+    /// names the batches among them.
+    #[command(after_help = "Examples:\n  saltern automation pause 'salt/minion/*/start'\n  \
+                            saltern automation pause --all --kind schedule")]
     Pause(Selection),
     /// Let a paused automation act again
     ///
-    /// A rule or a returner first handles the events that have waited for it, and a schedule
-    /// follows its policy for missed runs. This does not end the freeze after a restore.
+    /// A rule or a returner first handles the events that have waited for it. A schedule's policy
+    /// `missed` decides about the occurrences of the pause: by default, it runs once for them. To
+    /// skip them all, reset the schedule first. This does not end the freeze after a restore.
+    ///
+    /// A schedule with `start_paused`, such as one that was imported from Salt, has no occurrences
+    /// before it is first resumed. `--all` starts it only together with `--kind schedule`.
     #[command(after_help = "Examples:\n  saltern automation resume 'salt/minion/*/start'\n  \
-                            saltern automation resume --all")]
+                            saltern automation resume --all\n  \
+                            saltern automation resume --all --kind schedule")]
     Resume(Selection),
+    /// Show what a rule would do about past events, without running anything
+    ///
+    /// The command uses the current reaction files, and matches targets against the current
+    /// minions.
+    #[command(after_help = "Examples:\n  saltern automation try 'salt/minion/*/start'\n  saltern \
+                            automation try --file automation.yaml restart-shop\n\n\
+                            Exits with 1 if an action would fail, and with 2 if no event matches.")]
+    Try(TryArguments),
+    /// Repeat the failed actions of a rule's reaction
+    ///
+    /// The rule renders its current files for the event again. Actions that succeeded are not
+    /// repeated. A job that has failed runs again, but only on the minions on which it did not
+    /// succeed and is not still running.
+    #[command(after_help = "Example:\n  saltern automation retry 'salt/minion/*/start' 4711.0\n\n\
+                            Exits with 1 if an action fails again.")]
+    Retry {
+        /// The rule's name, as shown by `saltern automation list`
+        rule: String,
+        /// The id of the event, as shown by `saltern automation history`
+        event: Cursor,
+    },
+    /// Run a schedule now, also if it is paused or disabled
+    ///
+    /// The run has the schedule's own permissions, and does not change the next due time. The
+    /// command prints the job's id, and does not wait for the job.
+    #[command(after_help = "Example:\n  saltern automation run nightly\n\n\
+                            Exits with 1 if the run could not be started.")]
+    Run {
+        /// The schedule's name, as shown by `saltern automation list`
+        schedule: String,
+    },
+    /// Make a schedule continue from the current time
+    ///
+    /// Occurrences that are overdue are recorded as missed. Use this command after the masters'
+    /// clocks have been set back, if the schedule waits for a time far in the future.
+    #[command(after_help = "Example:\n  saltern automation reset nightly")]
+    Reset {
+        /// The schedule's name, as shown by `saltern automation list`
+        schedule: String,
+    },
 }
 
 /// The arguments of `saltern automation push`.
@@ -79,15 +155,12 @@ pub struct PushArguments {
     /// The YAML file with the definitions
     file: PathBuf,
     /// Show the difference, and change nothing
-    #[arg(long, conflicts_with = "yes")]
+    #[arg(long)]
     dry_run: bool,
     /// Push even if a reaction file is missing or has a syntax error, or if a rule's window stays
     /// closed for longer than events are kept
     #[arg(long)]
     force: bool,
-    /// Do not ask for confirmation
-    #[arg(short = 'y', long)]
-    yes: bool,
 }
 
 /// The automations to pause or resume.
@@ -96,145 +169,139 @@ pub struct Selection {
     /// The automation's name, as shown by `saltern automation list`
     #[arg(required_unless_present = "all")]
     name: Option<String>,
-    /// Select all rules and other definitions
+    /// Select all automations
     #[arg(long, conflicts_with = "name")]
     all: bool,
+    /// With --all, select only this kind
+    #[arg(long, value_name = "KIND", requires = "all", conflicts_with = "name")]
+    #[arg(value_parser = one_of(&Kind::STORED, Kind::as_str))]
+    kind: Option<Kind>,
 }
 
-/// The subcommands of `saltern reactor`.
-#[derive(Debug, clap::Subcommand)]
-pub enum ReactorCommand {
-    /// List the reactor's rules, with their state, lag and totals
-    #[command(after_help = "Example:\n  saltern reactor list")]
-    List,
-    /// List the reactions of a rule, newest first
-    #[command(after_help = "Example:\n  saltern reactor history 'salt/minion/*/start' --limit 5")]
-    History {
-        /// The rule's name, as shown by `saltern reactor list`
-        rule: String,
-        /// List only reactions to events before the one with this id
-        #[arg(long, value_name = "ID")]
-        before: Option<Cursor>,
-        /// The maximum number of reactions to list
-        #[arg(long, value_name = "N", default_value_t = 20)]
-        #[arg(value_parser = clap::value_parser!(u16).range(1..=1000))]
-        limit: u16,
-    },
-    /// Show what a rule would do about past events, without running anything
-    ///
-    /// The command uses the current reaction files, and matches targets against the current
-    /// minions.
-    #[command(after_help = "Examples:\n  saltern reactor try 'salt/minion/*/start'\n  saltern \
-                            reactor try --file automation.yaml restart-shop\n\n\
-                            Exits with 1 if an action would fail, and with 2 if no event matches.")]
-    Try {
-        /// The rule's name, which you can omit if there is only one rule
-        rule: Option<String>,
-        /// Take the rule from this file instead of from the cluster
-        #[arg(long, value_name = "FILE")]
-        file: Option<PathBuf>,
-        /// Begin after the event with this id [default: use the newest events]
-        #[arg(long, value_name = "ID")]
-        after: Option<Cursor>,
-        /// The maximum number of matching events to try
-        #[arg(long, value_name = "N", default_value_t = 20)]
-        #[arg(value_parser = clap::value_parser!(u16).range(1..=1000))]
-        limit: u16,
-    },
-    /// Repeat the actions of a reaction that failed
-    ///
-    /// The rule renders its current files for the event again. Actions that succeeded are not
-    /// repeated. A job that has failed runs again, but only on the minions on which it did not
-    /// succeed and is not still running.
-    #[command(after_help = "Example:\n  saltern reactor retry 'salt/minion/*/start' 4711.0\n\n\
-                            Exits with 1 if an action fails again.")]
-    Retry {
-        /// The rule's name, as shown by `saltern reactor list`
-        rule: String,
-        /// The id of the event, as shown by `saltern reactor history`
-        event: Cursor,
-    },
+/// The arguments of `saltern automation try`.
+#[derive(Debug, clap::Args)]
+pub struct TryArguments {
+    /// The rule's name, which you can omit if there is only one rule
+    rule: Option<String>,
+    /// Take the rule from this file instead of from the cluster
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Begin after the event with this id [default: use the newest events]
+    #[arg(long, value_name = "ID")]
+    after: Option<Cursor>,
+    /// The maximum number of matching events to try
+    #[arg(long, value_name = "N", default_value_t = 20)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=1000))]
+    limit: u16,
 }
 
 impl AutomationCommand {
-    /// Returns whether the command changes nothing.
+    /// Returns whether the command changes nothing and opens no job.
     pub fn is_read_only(&self) -> bool {
         match self {
-            Self::Export | Self::List | Self::Show { .. } => true,
+            Self::Show { .. } | Self::History(_) | Self::Export | Self::Try(_) => true,
+            Self::List(arguments) => !arguments.opens_job(),
             Self::Push(arguments) => arguments.dry_run,
-            Self::Pause(_) | Self::Resume(_) => false,
+            Self::Pause(_)
+            | Self::Resume(_)
+            | Self::Retry { .. }
+            | Self::Run { .. }
+            | Self::Reset { .. } => false,
+        }
+    }
+
+    /// Returns the name of the cluster's automation and the kind that it must have, if the command
+    /// works for only one kind.
+    fn required_kind(&self) -> Option<(String, Kind)> {
+        match self {
+            Self::Try(TryArguments { rule: Some(rule), file: None, .. })
+            | Self::Retry { rule, .. } => Some((rule.clone(), Kind::Rule)),
+            Self::Run { schedule } | Self::Reset { schedule } => {
+                Some((schedule.clone(), Kind::Schedule))
+            }
+            Self::List(_)
+            | Self::Show { .. }
+            | Self::History(_)
+            | Self::Push(_)
+            | Self::Export
+            | Self::Pause(_)
+            | Self::Resume(_)
+            | Self::Try(_) => None,
         }
     }
 }
 
-impl ReactorCommand {
-    /// Returns whether the command changes nothing.
-    pub fn is_read_only(&self) -> bool {
-        !matches!(self, Self::Retry { .. })
+/// Runs a `saltern automation` subcommand and returns the exit code.
+///
+/// Fails if a file cannot be read, the automation is of the wrong kind, the operator declines, a
+/// request fails, or output cannot be written.
+pub async fn run(command: AutomationCommand, session: &mut Session) -> Result<u8, CliError> {
+    let required_kind = command.required_kind();
+    let result = dispatch(command, session).await;
+
+    // To the masters, a name of another kind is as unknown as a misspelt one.
+    let code = result.as_ref().err().and_then(CliError::api_error_code);
+    if matches!(code, Some(ApiErrorCode::NotFound | ApiErrorCode::Invalid))
+        && let Some((name, kind)) = required_kind
+        && let Ok(response) = session.client.send(ShowAutomation { id: name.clone() }).await
+        && Kind::of(&response.value) != Some(kind)
+    {
+        let kind = kind.as_str();
+        return Err(CliError::Usage(format!(
+            "this command works only for a {kind}, but {name:?} is of the kind {}; see `saltern \
+             automation list --kind {kind}`",
+            Kind::word_of(&response.value)
+        )));
     }
+    result
 }
 
-/// Runs a `saltern automation` subcommand. Returns the exit code 0.
-///
-/// Fails if a file cannot be read, the operator declines, a request fails, or output cannot be
-/// written.
-pub async fn run(command: AutomationCommand, session: &mut Session) -> Result<u8, CliError> {
+async fn dispatch(command: AutomationCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
+        AutomationCommand::List(arguments) => return list::run(arguments, session).await,
+        AutomationCommand::Show { name } => {
+            let automation = fetch(&name, session).await?;
+            session.screen.show(&automation)?;
+        }
+        AutomationCommand::History(arguments) => history::run(arguments, session).await?,
         AutomationCommand::Push(arguments) => push(arguments, session).await?,
         AutomationCommand::Export => {
             let response = session.client.send(ExportAutomations).await?;
             let config = ConfigPage(session.unwrap_response(response)?);
             session.screen.show(&config)?;
         }
-        AutomationCommand::List => {
-            let (views, now) = fetch_all(session).await?;
-            let if_empty = "There are no automations. Define some with `saltern automation push`.";
-            session.screen.show_list(&AutomationsPage(views, now), if_empty)?;
-        }
-        AutomationCommand::Show { name } => {
-            let automation = fetch(&name, session).await?;
-            session.screen.show(&automation)?;
-        }
         AutomationCommand::Pause(selection) => set_paused(selection, true, session).await?,
         AutomationCommand::Resume(selection) => set_paused(selection, false, session).await?,
-    }
-    Ok(0)
-}
-
-/// Runs a `saltern reactor` subcommand and returns the exit code.
-///
-/// Fails if a file cannot be read, a request fails, or output cannot be written.
-pub async fn run_reactor(command: ReactorCommand, session: &mut Session) -> Result<u8, CliError> {
-    match command {
-        ReactorCommand::List => {
-            let (mut rules, now) = fetch_all(session).await?;
-            rules.retain(|view| is_rule(&view.automation.definition.kind));
-            session.screen.show_list(&AutomationsPage(rules, now), NO_RULES)?;
-            Ok(0)
-        }
-        ReactorCommand::History { rule, before, limit } => {
-            history(&rule, before, usize::from(limit), session).await?;
-            Ok(0)
-        }
-        ReactorCommand::Try { rule, file, after, limit } => {
-            let request = TryRuleRequest {
-                rule: rule.map(AutomationId),
-                config: file.as_deref().map(read_config).transpose()?,
-                after,
-                limit: Some(usize::from(limit)),
-            };
-            try_rule(&request, session).await
-        }
-        ReactorCommand::Retry { rule, event } => {
+        AutomationCommand::Try(arguments) => return try_rule(arguments, session).await,
+        AutomationCommand::Retry { rule, event } => {
             let request = RetryReactionRequest { event };
             let response = session.client.send(RetryReaction { id: rule }.body(&request)).await?;
             let record: ReactionRecord = session.unwrap_response(response)?;
             session.screen.show(&record)?;
-
-            let mut outcomes = record.actions.iter().map(|action| &action.outcome);
-            Ok(u8::from(outcomes.any(|outcome| matches!(outcome, ActionOutcome::Failed(_)))))
+            return Ok(exit_code(&record));
+        }
+        AutomationCommand::Run { schedule } => {
+            let response = session.client.send(RunSchedule { id: schedule }).await?;
+            let record: ReactionRecord = session.unwrap_response(response)?;
+            let records = std::slice::from_ref(&record);
+            let list = List::new(records, history::runs_table(records)).within(&record);
+            session.screen.show(&list)?;
+            return Ok(exit_code(&record));
+        }
+        AutomationCommand::Reset { schedule } => {
+            let response = session.client.send(ResetSchedule { id: schedule }).await?;
+            let now = response.as_of;
+            let views: [AutomationView; 1] = [session.unwrap_response(response)?];
+            session.screen.show(&List::new(&views, list::overview_table(&views, now)))?;
         }
     }
+    Ok(0)
+}
+
+/// Returns 1 if an action of `record` could not be started, and otherwise 0.
+fn exit_code(record: &ReactionRecord) -> u8 {
+    let mut outcomes = record.actions.iter().map(|action| &action.outcome);
+    u8::from(outcomes.any(|outcome| matches!(outcome, ActionOutcome::Failed(_))))
 }
 
 /// Runs `saltern event why`: prints the event `id`, and why each rule did or did not react to it.
@@ -271,38 +338,6 @@ async fn fetch(name: &str, session: &mut Session) -> Result<AutomationPage, CliE
     Ok(AutomationPage(session.unwrap_response(response)?, now))
 }
 
-/// Fetches the automation `name`. Fails unless it is of the `kind` `schedule` or `returner`.
-async fn fetch_one(
-    name: &str,
-    kind: &str,
-    session: &mut Session,
-) -> Result<AutomationPage, CliError> {
-    let page = fetch(name, session).await?;
-    if kind_word(&page.0.automation.definition.kind) != kind {
-        return Err(wrong_kind(name, kind));
-    }
-    Ok(page)
-}
-
-/// Returns the error for a command that expects the automation `name` to be of another `kind`.
-fn wrong_kind(name: &str, kind: &str) -> CliError {
-    CliError::Usage(format!(
-        "the automation {name:?} is not a {kind}; see its kind with `saltern automation list`"
-    ))
-}
-
-/// Fetches up to `limit` records of the automation `name` before the id `before`, newest first.
-async fn fetch_history(
-    name: &str,
-    before: Option<Cursor>,
-    limit: usize,
-    session: &mut Session,
-) -> Result<Vec<ReactionRecord>, CliError> {
-    let query = ReactionsQuery { before, limit: Some(limit) };
-    let response = session.client.send(ListReactions { id: name.into() }.query(&query)).await?;
-    session.unwrap_response(response)
-}
-
 /// Reads a YAML file of definitions. The masters check its content.
 ///
 /// An empty file is refused. It is usually the result of an accident, and would delete all rules.
@@ -324,12 +359,14 @@ fn read_config(file: &Path) -> Result<Value, CliError> {
 
 /// Pushes the definitions in a file, after showing the difference and asking for confirmation.
 async fn push(arguments: PushArguments, session: &mut Session) -> Result<(), CliError> {
-    let PushArguments { file, dry_run, force, yes } = arguments;
+    let PushArguments { file, dry_run, force } = arguments;
+    let is_confirmed = session.screen.assumes_yes() && !dry_run;
     let config = read_config(&file)?;
-    let mut request = PushAutomationsRequest { config, dry_run: !yes, based_on: None, force };
+    let mut request =
+        PushAutomationsRequest { config, dry_run: !is_confirmed, based_on: None, force };
 
     // A dry run must not use up the operator's --request-id.
-    let request_id = yes.then(|| session.client.next_request_id());
+    let request_id = is_confirmed.then(|| session.client.next_request_id());
     let response = session.client.send_with_id(PushAutomations.body(&request), request_id).await?;
     let changes: AutomationChanges = session.unwrap_response(response)?;
     session.screen.show(&changes)?;
@@ -345,11 +382,8 @@ async fn push(arguments: PushArguments, session: &mut Session) -> Result<(), Cli
     }
 
     let count = plural(changes.changes.len(), "definition");
-    if !yes {
-        // Standard output may go to a file, but the operator must see what the question is about.
-        if !session.screen.format().is_human_readable() {
-            session.screen.note(text(&changes, Format::Table).trim_end())?;
-        }
+    if !is_confirmed {
+        session.screen.repeat_for_review(&changes)?;
         session.confirm(&format!("This changes {count}."))?;
 
         // The version makes the push fail if it would no longer do what was shown.
@@ -366,22 +400,23 @@ async fn set_paused(
     paused: bool,
     session: &mut Session,
 ) -> Result<(), CliError> {
-    let Selection { name, all } = selection;
+    let Selection { name, all, kind } = selection;
     let mut names: Vec<String> = name.into_iter().collect();
     if all {
         // A master that lags could miss a rule, which would then keep running.
         session.client.set_consistent(true);
         for view in fetch_all(session).await?.0 {
-            if !view.is_pushed() || view.automation.paused.is_some() == paused {
+            let is_selected = kind.map_or(view.is_pushed(), |kind| Kind::of(&view) == Some(kind));
+            if !is_selected || view.automation.paused.is_some() == paused {
                 continue;
             }
 
             // Salt's master may still run an imported schedule.
             let id = view.id().to_string();
-            if !paused && awaits_first_start(&view) {
+            if !paused && kind.is_none() && awaits_first_start(&view) {
                 session.screen.note(&sanitize(&format!(
-                    "Schedule {id} has never been started, so it stays paused; start it with \
-                     `saltern schedule resume`."
+                    "Schedule {id} has never been started, so it stays paused; resume it by its \
+                     name, or add --kind schedule."
                 )))?;
             } else {
                 names.push(id);
@@ -389,18 +424,20 @@ async fn set_paused(
         }
     }
 
-    let mut changed = AutomationsPage(Vec::new(), LogicalTime::ZERO);
+    let mut changed: Vec<AutomationView> = Vec::new();
+    let mut now = LogicalTime::ZERO;
     for id in names {
         let call: Call<_> =
             if paused { PauseAutomation { id }.into() } else { ResumeAutomation { id }.into() };
         let response = session.client.send(call).await?;
-        changed.1 = response.as_of;
-        changed.0.push(session.unwrap_response(response)?);
+        now = response.as_of;
+        changed.push(session.unwrap_response(response)?);
     }
 
-    let if_empty = if paused { "No automation is active." } else { "No automation was resumed." };
-    session.screen.show_list(&changed, if_empty)?;
-    if all && paused {
+    let if_empty = if paused { "No automation was paused." } else { "No automation was resumed." };
+    let table = list::overview_table(&changed, now);
+    session.screen.show_list(&List::new(&changed, table), if_empty)?;
+    if all && paused && matches!(kind, None | Some(Kind::Rule | Kind::Schedule)) {
         warn_of_open_batches(session).await?;
     }
     Ok(())
@@ -451,30 +488,15 @@ async fn warn_of_open_batches(session: &mut Session) -> Result<(), CliError> {
     }
 }
 
-/// Prints one page of the reactions of `rule`, with a hint on how to get the next page.
-async fn history(
-    rule: &str,
-    before: Option<Cursor>,
-    limit: usize,
-    session: &mut Session,
-) -> Result<(), CliError> {
-    let records = fetch_history(rule, before, limit, session).await?;
-    if records.iter().any(|record| record.occurrences.is_some()) {
-        return Err(wrong_kind(rule, "rule"));
-    }
-
-    let next = records.get(limit - 1).map(|last| last.event);
-    session.screen.show_list(&HistoryPage(records), "No reactions found.")?;
-
-    if let Some(next) = next {
-        session.screen.note(&format!("To list older reactions, add --before {next}"))?;
-    }
-    Ok(())
-}
-
 /// Prints what a rule would do about past events, and returns the exit code.
-async fn try_rule(request: &TryRuleRequest, session: &mut Session) -> Result<u8, CliError> {
-    let response = session.client.send_with_id(TryRule.body(request), None).await?;
+async fn try_rule(arguments: TryArguments, session: &mut Session) -> Result<u8, CliError> {
+    let request = TryRuleRequest {
+        rule: arguments.rule.map(AutomationId),
+        config: arguments.file.as_deref().map(read_config).transpose()?,
+        after: arguments.after,
+        limit: Some(usize::from(arguments.limit)),
+    };
+    let response = session.client.send_with_id(TryRule.body(&request), None).await?;
     let trials: Vec<Trial> = session.unwrap_response(response)?;
     let would_fail =
         trials.iter().flat_map(|trial| &trial.actions).any(|action| action.error.is_some());

@@ -2,6 +2,8 @@
 //!
 //! Tags, names and error messages may contain text that a minion chose, so every line is sanitised.
 
+use super::history::{REACTION_COLUMNS, reactions_table, without_actions};
+use super::list::{overview_table, state_text};
 use crate::output::style::{self, BAD, HEAD, KEY, PLAIN, TEXT};
 use crate::output::table::Table;
 use crate::output::{Printable, document, yaml};
@@ -9,53 +11,18 @@ use anstyle::Style;
 use saltern_api_types::automation::{Trial, TrialAction};
 use saltern_api_types::reactor::{
     AutomationChange, AutomationChanges, AutomationView, EventReport, action_text, failure_text,
-    is_failing, kind_word, skip_text, source_text,
+    skip_text, source_text,
 };
 use saltern_model::automation::reaction::ReactionRecord;
 use saltern_model::automation::to_config;
 use saltern_model::freeze::name_some;
 use saltern_wire::reaction::Request;
 use saltern_wire::{LogicalTime, Value};
-use serde::Serialize;
 use similar::{ChangeTag, TextDiff};
 
-/// The headings of a table of reactions.
-const REACTION_COLUMNS: [&str; 5] = ["EVENT", "TIME", "TAG", "ACTION", "OUTCOME"];
-
-/// Formats one line of the `nested` format, indented by `level` steps.
+/// Formats one line of the `text` format, indented by `level` steps.
 fn line(level: usize, colour: Style, text: &str) -> String {
     format!("{}{}\n", "    ".repeat(level), style::paint(colour, &style::sanitize(text)))
-}
-
-/// A list that people see as a table, and that programs get as an array of its items.
-pub(super) struct ListPage {
-    items: Vec<Value>,
-    table: Table,
-}
-
-impl ListPage {
-    /// Creates the list of `items`, for which `table` has one row each.
-    pub(super) fn new<T: Serialize>(items: &[T], table: Table) -> Self {
-        Self { items: items.iter().map(document).collect(), table }
-    }
-}
-
-impl Printable for ListPage {
-    fn document(&self) -> Value {
-        self.items.clone().into()
-    }
-
-    fn lines(&self) -> Vec<Value> {
-        self.items.clone()
-    }
-
-    fn nested(&self) -> String {
-        if self.items.is_empty() { String::new() } else { self.table.text() }
-    }
-
-    fn table(&self) -> Table {
-        self.table.clone()
-    }
 }
 
 /// The output of `automation export`.
@@ -66,7 +33,7 @@ impl Printable for ConfigPage {
         self.0.clone()
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         yaml::text(&self.0)
     }
 
@@ -84,7 +51,7 @@ impl Printable for AutomationChanges {
         document(self)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let mut out = String::new();
         for change in &self.changes {
             out += &line(0, HEAD, &format!("{} {}", change_word(change), change.id));
@@ -121,60 +88,6 @@ fn change_word(change: &AutomationChange) -> &'static str {
     }
 }
 
-/// A list of automations, and the cluster time at which it was read.
-pub(super) struct AutomationsPage(pub(super) Vec<AutomationView>, pub(super) LogicalTime);
-
-impl Printable for AutomationsPage {
-    fn document(&self) -> Value {
-        document(&self.0)
-    }
-
-    fn lines(&self) -> Vec<Value> {
-        self.0.iter().map(document).collect()
-    }
-
-    fn nested(&self) -> String {
-        if self.0.is_empty() { String::new() } else { self.table().text() }
-    }
-
-    fn table(&self) -> Table {
-        automations_table(&self.0, self.1)
-    }
-}
-
-/// Describes the state of an automation at the time `now`, such as `active, failing`.
-pub(super) fn state_text(view: &AutomationView, now: LogicalTime) -> String {
-    let mut text = view.state_text();
-    if view.is_behind() {
-        text += ", behind";
-    }
-    if let Some(failure) = view.job_failure_text() {
-        text += &format!(", {failure}");
-    } else if is_failing(&view.automation, now) {
-        text += ", failing";
-    }
-    text
-}
-
-fn automations_table(views: &[AutomationView], now: LogicalTime) -> Table {
-    let mut table = Table::new(&["NAME", "KIND", "STATE", "LAG", "ACTIONS", "FAILED", "SKIPPED"]);
-    for view in views {
-        // The actions of a returner are the events that it has written.
-        let counts = &view.automation.counts;
-        let actions = view.status.returner.as_ref().map_or(counts.acted, |totals| totals.written);
-        table.row([
-            view.id().to_string(),
-            kind_word(&view.automation.definition.kind).to_owned(),
-            state_text(view, now),
-            view.lag_text(),
-            actions.to_string(),
-            counts.failed.to_string(),
-            counts.skipped.values().sum::<u64>().to_string(),
-        ]);
-    }
-    table
-}
-
 /// The output of `automation show`, and the cluster time at which it was read.
 pub(super) struct AutomationPage(pub(super) AutomationView, pub(super) LogicalTime);
 
@@ -183,7 +96,7 @@ impl Printable for AutomationPage {
         document(&self.0)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let view = &self.0;
         let automation = &view.automation;
         let mut out = line(0, HEAD, &view.id().0);
@@ -196,7 +109,7 @@ impl Printable for AutomationPage {
             fact("reason", waiting_for.clone());
         }
         if let Some(pause) = &automation.paused {
-            fact("paused since", pause.since.to_string());
+            fact("paused since", pause.since.to_the_second());
         }
         for (name, value) in view.facts() {
             fact(&name.to_lowercase(), value);
@@ -209,7 +122,7 @@ impl Printable for AutomationPage {
         }
 
         if let Some(phase) = &view.status.phase {
-            fact("phase", format!("{}, since {}", phase.name, phase.since));
+            fact("phase", format!("{}, since {}", phase.name, phase.since.to_the_second()));
             for (name, numbers) in &phase.values {
                 fact("value", format!("{name} = {}", document(numbers)));
             }
@@ -226,28 +139,7 @@ impl Printable for AutomationPage {
     }
 
     fn table(&self) -> Table {
-        automations_table(std::slice::from_ref(&self.0), self.1)
-    }
-}
-
-/// The output of `reactor history`.
-pub(super) struct HistoryPage(pub(super) Vec<ReactionRecord>);
-
-impl Printable for HistoryPage {
-    fn document(&self) -> Value {
-        document(&self.0)
-    }
-
-    fn lines(&self) -> Vec<Value> {
-        self.0.iter().map(document).collect()
-    }
-
-    fn nested(&self) -> String {
-        self.0.iter().map(Printable::nested).collect()
-    }
-
-    fn table(&self) -> Table {
-        reactions_table(&self.0)
+        overview_table(std::slice::from_ref(&self.0), self.1)
     }
 }
 
@@ -256,8 +148,8 @@ impl Printable for ReactionRecord {
         document(self)
     }
 
-    fn nested(&self) -> String {
-        let head = format!("{}  {}  {}", self.event, self.time, self.tag);
+    fn text(&self) -> String {
+        let head = format!("{}  {}  {}", self.event, self.time.to_the_second(), self.tag);
         let mut out = line(0, KEY, &head);
         if self.actions.is_empty() {
             out += &line(1, PLAIN, &without_actions(self));
@@ -267,14 +159,6 @@ impl Printable for ReactionRecord {
 
     fn table(&self) -> Table {
         reactions_table(std::slice::from_ref(self))
-    }
-}
-
-/// Describes a reaction that has no actions.
-fn without_actions(record: &ReactionRecord) -> String {
-    match record.skipped {
-        Some(reason) => format!("skipped: {}", skip_text(reason)),
-        None => "no actions".to_owned(),
     }
 }
 
@@ -291,26 +175,7 @@ fn action_lines(level: usize, record: &ReactionRecord) -> String {
     out
 }
 
-/// Builds a table with one row for each action, and one for each reaction without actions.
-fn reactions_table(records: &[ReactionRecord]) -> Table {
-    let mut table = Table::new(&REACTION_COLUMNS);
-    for record in records {
-        let mut row = |action: String, outcome: String| {
-            let event = record.event.to_string();
-            table.row([event, record.time.to_string(), record.tag.clone(), action, outcome]);
-        };
-
-        if record.actions.is_empty() {
-            row(String::new(), without_actions(record));
-        }
-        for action in &record.actions {
-            row(source_text(&action.source), action_text(action));
-        }
-    }
-    table
-}
-
-/// The output of `reactor try`.
+/// The output of `automation try`.
 pub(super) struct TrialsPage(pub(super) Vec<Trial>);
 
 impl Printable for TrialsPage {
@@ -322,11 +187,12 @@ impl Printable for TrialsPage {
         self.0.iter().map(document).collect()
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let mut out = String::new();
         for trial in &self.0 {
             let event = &trial.event;
-            out += &line(0, KEY, &format!("{}  {}  {}", event_id(trial), event.time, event.tag));
+            let time = event.time.to_the_second();
+            out += &line(0, KEY, &format!("{}  {time}  {}", event_id(trial), event.tag));
             if let Some(summary) = trial_summary(trial) {
                 out += &line(1, PLAIN, &summary);
             }
@@ -348,7 +214,7 @@ impl Printable for TrialsPage {
             let event = &trial.event;
             let mut row = |action: String, outcome: String| {
                 let id = event_id(trial);
-                table.row([id, event.time.to_string(), event.tag.clone(), action, outcome]);
+                table.row([id, event.time.to_the_second(), event.tag.clone(), action, outcome]);
             };
 
             if let Some(summary) = trial_summary(trial) {
@@ -409,9 +275,10 @@ impl Printable for EventReport {
         document(self)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let event = &self.event;
-        let mut out = line(0, KEY, &format!("{}  {}  {}", event.cursor(), event.time, event.tag));
+        let time = event.time.to_the_second();
+        let mut out = line(0, KEY, &format!("{}  {time}  {}", event.cursor(), event.tag));
         out += &line(1, PLAIN, &format!("sent by    {}", event.sender()));
         if let Some(cause) = &event.cause {
             out += &line(1, PLAIN, &format!("caused by  {cause}"));
@@ -452,7 +319,7 @@ mod tests {
         .expect("changes");
 
         let expected = "change a\n      k: 1\n    - v: 1\n    + v: 2\n";
-        assert_eq!(style::strip_colors(&changes.nested()), expected);
+        assert_eq!(style::strip_colors(&changes.text()), expected);
     }
 
     #[test]
@@ -463,7 +330,7 @@ mod tests {
         }))
         .expect("a record");
 
-        let shown = style::strip_colors(&record.nested());
+        let shown = style::strip_colors(&record.text());
         assert!(shown.ends_with("shop?[2J\n    a.sls\n        failed: line 2\n"), "{shown}");
     }
 }

@@ -9,9 +9,9 @@ use saltern_wire::Value;
 
 /// Activates the feature level `level`, and returns the exit code 0.
 ///
-/// Unless `yes` is set, first makes a dry run and asks the operator to confirm the change.
-pub(super) async fn run(level: u32, yes: bool, session: &mut Session) -> Result<u8, CliError> {
-    if !yes {
+/// Without `--yes`, first makes a dry run and asks the operator to confirm the change.
+pub(super) async fn run(level: u32, session: &mut Session) -> Result<u8, CliError> {
+    if !session.screen.assumes_yes() {
         let LevelChange { from, to } = send(LevelRequest { level, dry_run: true }, session).await?;
         if from != to {
             session.confirm(&format!(
@@ -36,7 +36,7 @@ impl Printable for LevelChange {
         document(self)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let Self { from, to } = self;
         if from == to {
             format!("feature level {to} is already active; nothing to do\n")

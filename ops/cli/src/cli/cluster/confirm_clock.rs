@@ -12,8 +12,8 @@ use std::time::Duration;
 
 /// Confirms the jump of the masters' clocks, and returns the exit code 0.
 ///
-/// Unless `yes` is set, first asks the operator. Fails if no jump waits for a confirmation.
-pub(super) async fn run(yes: bool, session: &mut Session) -> Result<u8, CliError> {
+/// First asks the operator. Fails if no jump waits for a confirmation.
+pub(super) async fn run(session: &mut Session) -> Result<u8, CliError> {
     let response = session.client.send(ShowClusterStatus).await?;
     let status: ClusterStatus = session.unwrap_response(response)?;
     let Some(ClockStatus { time, jump_ms: Some(jump_ms), .. }) = status.clock else {
@@ -22,14 +22,13 @@ pub(super) async fn run(yes: bool, session: &mut Session) -> Result<u8, CliError
         return Err(CliError::Usage(message.into()));
     };
 
-    if !yes {
-        session.confirm(&format!(
-            "This moves the cluster's time forward by {}, from {time} to {}. Jobs, tokens, freezes \
-             and history that expire in between are gone for good.",
-            human_millis(jump_ms),
-            time.plus(Duration::from_millis(jump_ms))
-        ))?;
-    }
+    session.confirm(&format!(
+        "This moves the cluster's time forward by {}, from {} to {}. Jobs, tokens, freezes and \
+         history that expire in between are gone for good.",
+        human_millis(jump_ms),
+        time.to_the_second(),
+        time.plus(Duration::from_millis(jump_ms)).to_the_second()
+    ))?;
 
     let request = ConfirmClockRequest { jump_ms };
     let response = session.client.send(ConfirmClock.body(&request)).await?;
@@ -43,13 +42,13 @@ impl Printable for ClockStatus {
         document(self)
     }
 
-    fn nested(&self) -> String {
-        format!("the cluster's time is now {}\n", self.time)
+    fn text(&self) -> String {
+        format!("the cluster's time is now {}\n", self.time.to_the_second())
     }
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["TIME"]);
-        table.row([self.time.to_string()]);
+        table.row([self.time.to_the_second()]);
         table
     }
 }

@@ -7,13 +7,11 @@ use saltern_api_types::endpoints::{DiscardBadRow, Endpoint};
 use saltern_api_types::member::DiscardRow;
 use saltern_wire::Value;
 
-/// Discards `row`, and returns the exit code 0. Unless `yes` is set, first asks the operator.
-pub(super) async fn run(row: String, yes: bool, session: &mut Session) -> Result<u8, CliError> {
-    if !yes {
-        session.confirm(&format!(
-            "This deletes row {row} on every master. Only a backup can bring its content back."
-        ))?;
-    }
+/// Asks the operator, discards `row`, and returns the exit code 0.
+pub(super) async fn run(row: String, session: &mut Session) -> Result<u8, CliError> {
+    session.confirm(&format!(
+        "This deletes row {row} on every master. Only a backup can bring its content back."
+    ))?;
 
     let response = session.client.send(DiscardBadRow.body(&DiscardRow { row })).await?;
     let discarded: DiscardRow = session.unwrap_response(response)?;
@@ -26,7 +24,7 @@ impl Printable for DiscardRow {
         document(self)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         format!("row {} is discarded\n", self.row)
     }
 

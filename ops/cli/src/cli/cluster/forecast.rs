@@ -104,7 +104,7 @@ impl Printable for ForecastPage {
         document(&self.0)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let forecast = &self.0;
         let mut out = self.headline();
         out += &nested::entry("before", &outlook_fields(&forecast.before), nested::ORDERED);
@@ -206,7 +206,7 @@ mod tests {
 
     #[test]
     fn verdict_is_printed_before_the_details() {
-        let nested = style::strip_colors(&text(&sample_forecast(), Format::Nested));
+        let nested = style::strip_colors(&text(&sample_forecast(), Format::Text));
         assert!(
             nested.starts_with(
                 "lost: m1\nstays available: yes: writes would pause for 4.9 to 5.9 s\nbefore:\n"
@@ -232,7 +232,7 @@ after   yes     0          one of m2, m3  m3         ap      220.0 ms
         forecast.0.after =
             Outlook { quorum: false, failure_tolerance: 0, leader: None, candidates: vec![] };
         forecast.0.write_gap_ms = None;
-        let nested = style::strip_colors(&text(&forecast, Format::Nested));
+        let nested = style::strip_colors(&text(&forecast, Format::Text));
         assert!(nested.contains("stays available: NO: writes would stop"), "{nested}");
         assert!(text(&forecast, Format::Table).contains("none"));
     }

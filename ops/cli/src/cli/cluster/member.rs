@@ -6,11 +6,13 @@
 //! error explains why. Every command is idempotent.
 
 use super::{CliError, Session};
+use crate::cli::lookup::TimeBound;
 use crate::output::Printable;
 use crate::output::table::Table;
-use saltern_api_types::ApiErrorCode;
 use saltern_api_types::endpoints::{ChangeMember, Endpoint};
 use saltern_api_types::member::{MemberChange, MemberPlan, MemberRequest, MemberResponse};
+use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_client::ClientError;
 use saltern_wire::Value;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -35,24 +37,21 @@ pub struct MemberArguments {
     /// The name or number of the master
     #[arg(value_name = "MASTER")]
     pub(super) master: String,
-    /// Do not ask for confirmation
-    #[arg(short = 'y', long)]
-    pub(super) yes: bool,
     /// Show what would be done, without changing anything
     #[arg(long)]
     pub(super) dry_run: bool,
     /// Do not wait for the change to complete
-    #[arg(long)]
-    pub(super) no_wait: bool,
+    #[arg(long = "async")]
+    pub(super) is_async: bool,
 }
 
 /// Removes a master from the cluster and returns the exit code.
 ///
 /// Removal does not undo the changes that were submitted through that master. If `since` is given,
-/// lists those changes from the audit log for that span before now.
+/// lists those changes from the audit log from that time on.
 pub(super) async fn remove(
     arguments: &MemberArguments,
-    since: Option<Duration>,
+    since: Option<TimeBound>,
     session: &mut Session,
 ) -> Result<u8, CliError> {
     let Some(since) = since else { return run(MemberChange::Remove, arguments, session).await };
@@ -70,8 +69,10 @@ pub(super) async fn remove(
     // The number 0 means that no master has this name.
     if master.0 == 0 {
         let remedy = "if it has already been removed, list the changes made through it with \
-                      `saltern audit --via NUMBER --since DURATION`";
-        return Err(CliError::Usage(format!("master {} not found; {remedy}", arguments.master)));
+                      `saltern audit --via NUMBER --since TIME`";
+        let message = format!("master {} not found; {remedy}", arguments.master);
+        let failure = ApiError::new(ApiErrorCode::NotFound, message);
+        return Err(ClientError::Refused { failure }.into());
     }
 
     let (change, code) = plan_and_apply(MemberChange::Remove, arguments, session).await?;
@@ -127,7 +128,7 @@ async fn plan_and_apply(
     if plan.refused.is_none() && plan.steps.is_empty() && planned.complete {
         return Ok((Change { answer: planned, dry_run: false }, 0));
     }
-    if plan.refused.is_none() && !arguments.yes {
+    if plan.refused.is_none() && !session.screen.assumes_yes() {
         session.screen.note(format_plan(plan).trim_end())?;
         session.confirm(&format!("This will {change} master {}.", plan.name))?;
     }
@@ -143,7 +144,7 @@ async fn plan_and_apply(
     // Poll with dry runs until the change is complete, and report each new reason for waiting.
     let mut last_reported = None;
     let mut polls = 0;
-    while !response.complete && !arguments.no_wait && polls < POLLS_MAX {
+    while !response.complete && !arguments.is_async && polls < POLLS_MAX {
         polls += 1;
         if response.waits_for != last_reported {
             last_reported.clone_from(&response.waits_for);
@@ -280,7 +281,7 @@ impl Printable for Change {
         crate::output::document(self)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         format!("{}{}\n", format_plan(&self.answer.plan), self.outcome())
     }
 
@@ -335,7 +336,7 @@ demote m1:
   note: the cluster bears the loss of 0 more voters instead of 1
 in progress: m1 still leads
 ";
-        assert_eq!(strip_colors(&text(&Change { answer, dry_run: false }, Format::Nested)), expect);
+        assert_eq!(strip_colors(&text(&Change { answer, dry_run: false }, Format::Text)), expect);
     }
 
     #[test]
@@ -348,7 +349,7 @@ in progress: m1 still leads
         };
 
         let answer = MemberResponse { plan: refused, complete: false, waits_for: None };
-        let shown = strip_colors(&text(&Change { answer, dry_run: true }, Format::Nested));
+        let shown = strip_colors(&text(&Change { answer, dry_run: true }, Format::Text));
         assert_eq!(shown, "demote m1:\n  refused: no\nnothing was changed (--dry-run)\n");
     }
 }

@@ -12,7 +12,8 @@ mod token;
 mod transfer_leader;
 
 use super::duration::parse as parse_duration;
-use super::{CliError, Session};
+use super::lookup::{TimeBound, parse_time};
+use super::{CliError, Session, gateway, top};
 use member::MemberArguments;
 use saltern_api_types::member::MemberChange;
 use std::time::Duration;
@@ -24,8 +25,10 @@ pub enum ClusterCommand {
     ///
     /// The failure tolerance is the number of voters that can still fail before the cluster stops
     /// accepting writes.
-    #[command(after_help = "Example:\n  saltern cluster status -o table")]
+    #[command(after_help = "Example:\n  saltern cluster status")]
     Status,
+    /// Show a live view of the masters and the slowest jobs
+    Top(top::TopArguments),
     /// Predict what would happen if some masters failed
     ///
     /// Shows whether the cluster would keep its quorum, which masters could become the leader, how
@@ -83,9 +86,9 @@ pub enum ClusterCommand {
         #[command(flatten)]
         member: MemberArguments,
         /// Also list the changes to masters, tokens, keys and settings that were made through this
-        /// master in this period, for example 7d
-        #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-        since: Option<Duration>,
+        /// master since this time, such as 7d (ago) or 2026-11-23
+        #[arg(long, value_name = "TIME", value_parser = parse_time)]
+        since: Option<TimeBound>,
     },
     /// Move a master's minions and leadership to other masters, for maintenance
     ///
@@ -106,9 +109,6 @@ pub enum ClusterCommand {
         /// The new leader [default: chosen by the current leader]
         #[arg(value_name = "MASTER")]
         to: Option<String>,
-        /// Do not ask for confirmation
-        #[arg(short = 'y', long)]
-        yes: bool,
     },
     /// Activate the features of a new version, after all masters are upgraded
     ///
@@ -118,9 +118,6 @@ pub enum ClusterCommand {
     ActivateLevel {
         /// The feature level that `saltern cluster status` reports as available
         level: u32,
-        /// Do not ask for confirmation
-        #[arg(short = 'y', long)]
-        yes: bool,
     },
     /// Delete a stored row that cannot be used, as `saltern doctor` reports it
     ///
@@ -133,9 +130,6 @@ pub enum ClusterCommand {
     DiscardRow {
         /// The name of the row
         row: String,
-        /// Do not ask for confirmation
-        #[arg(short = 'y', long)]
-        yes: bool,
     },
     /// Confirm that the masters' clocks are right, after a long downtime
     ///
@@ -143,11 +137,7 @@ pub enum ClusterCommand {
     /// command moves it forward, so that old jobs, tokens, freezes and history expire. It cannot be
     /// undone. If the clocks are wrong, correct them instead.
     #[command(name = "confirm-clock", after_help = "Example:\n  saltern cluster confirm-clock")]
-    ConfirmClock {
-        /// Do not ask for confirmation
-        #[arg(short = 'y', long)]
-        yes: bool,
-    },
+    ConfirmClock,
     /// Replace the cluster encryption key on every master, without downtime
     ///
     /// Unused join tokens become invalid, and users of the web UI have to sign in again.
@@ -160,10 +150,25 @@ pub enum ClusterCommand {
         /// Show which key is current and which masters have it, without replacing it
         #[arg(long)]
         show: bool,
-        /// Do not ask for confirmation
-        #[arg(short = 'y', long)]
-        yes: bool,
     },
+    /// Manage the gateway, which serves Salt's own minions
+    #[command(subcommand)]
+    Gateway(gateway::GatewayCommand),
+}
+
+impl ClusterCommand {
+    /// Returns whether the command only reads, and exits by itself.
+    pub fn is_read_only(&self) -> bool {
+        matches!(
+            self,
+            Self::Status
+                | Self::Forecast { .. }
+                | Self::RotateSecrets { show: true }
+                | Self::Gateway(
+                    gateway::GatewayCommand::Status | gateway::GatewayCommand::MinionConfig { .. }
+                )
+        )
+    }
 }
 
 /// Runs a `saltern cluster` subcommand and returns its exit code.
@@ -188,12 +193,12 @@ pub async fn run(command: ClusterCommand, session: &mut Session) -> Result<u8, C
         ClusterCommand::Undrain(arguments) => {
             member::run(MemberChange::Undrain, &arguments, session).await
         }
-        ClusterCommand::TransferLeader { to, yes } => transfer_leader::run(to, yes, session).await,
-        ClusterCommand::ActivateLevel { level, yes } => {
-            activate_level::run(level, yes, session).await
-        }
-        ClusterCommand::DiscardRow { row, yes } => discard_row::run(row, yes, session).await,
-        ClusterCommand::ConfirmClock { yes } => confirm_clock::run(yes, session).await,
-        ClusterCommand::RotateSecrets { show, yes } => secret::run(show, yes, session).await,
+        ClusterCommand::TransferLeader { to } => transfer_leader::run(to, session).await,
+        ClusterCommand::ActivateLevel { level } => activate_level::run(level, session).await,
+        ClusterCommand::DiscardRow { row } => discard_row::run(row, session).await,
+        ClusterCommand::ConfirmClock => confirm_clock::run(session).await,
+        ClusterCommand::RotateSecrets { show } => secret::run(show, session).await,
+        ClusterCommand::Top(arguments) => top::run(arguments, session).await,
+        ClusterCommand::Gateway(command) => gateway::run(command, session).await,
     }
 }

@@ -9,11 +9,10 @@ use saltern_api_types::member::{SecretsView, WrongDealer};
 use saltern_wire::Value;
 
 /// Requests the masters to replace the state secret, the key material that they all share. With
-/// `show`, only prints which secret is current and which masters hold it. `yes` skips the
-/// confirmation.
+/// `show`, only prints which secret is current and which masters hold it.
 ///
 /// Returns the exit code 75 if the requested rotation is still in progress, and otherwise 0.
-pub(super) async fn run(show: bool, yes: bool, session: &mut Session) -> Result<u8, CliError> {
+pub(super) async fn run(show: bool, session: &mut Session) -> Result<u8, CliError> {
     if show {
         let response = session.client.send(ShowClusterSecrets).await?;
         let view: SecretsView = session.unwrap_response(response)?;
@@ -21,11 +20,9 @@ pub(super) async fn run(show: bool, yes: bool, session: &mut Session) -> Result<
         return Ok(0);
     }
 
-    if !yes {
-        let question = "This replaces the cluster encryption key on every master. Unused join \
-                        tokens become invalid, and users of the web UI have to sign in again.";
-        session.confirm(question)?;
-    }
+    let question = "This replaces the cluster encryption key on every master. Unused join tokens \
+                    become invalid, and users of the web UI have to sign in again.";
+    session.confirm(question)?;
 
     let response = session.client.send(RotateClusterSecrets).await?;
     let view: SecretsView = session.unwrap_response(response)?;
@@ -41,7 +38,7 @@ impl Printable for RotationOutput {
         document(&self.0)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let SecretsView { epoch, wanted, holders, missing, wrong_dealers } = &self.0;
         let mut out = format!("cluster encryption key {epoch} is in use\n");
         if wanted > epoch {

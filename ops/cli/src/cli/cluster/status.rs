@@ -1,18 +1,19 @@
-//! `saltern cluster status`: shows the quorum and the failure tolerance, followed by the details of
-//! every master.
+//! `saltern cluster status`: shows the quorum and the failure tolerance, a few facts about the
+//! cluster, and a table of the masters.
+//!
+//! Anything else about a master is mentioned below the table, and only if it needs attention.
 
 use super::{CliError, Session};
+use crate::output::Printable;
 use crate::output::style::{self, BAD, HEAD, TEXT};
 use crate::output::table::Table;
-use crate::output::{Printable, nested};
 use saltern_api_types::endpoints::ShowClusterStatus;
-use saltern_api_types::{BackupStatus, ClusterStatus, MemberStatus, TimingStatus};
+use saltern_api_types::{BackupStatus, ClusterStatus, GatewayState, MemberStatus, TimingStatus};
 use saltern_wire::Value;
 use saltern_wire::master::MasterState;
 use saltern_wire::time::{human_millis, latency};
 use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::json;
 
 /// Fetches and prints the cluster status, followed by any warnings. Returns the exit code 0.
 pub(super) async fn run(session: &mut Session) -> Result<u8, CliError> {
@@ -63,6 +64,74 @@ impl Status {
             style::paint(tolerance_color, &tolerance.to_string())
         )
     }
+
+    /// Returns the lines between the headline and the table.
+    ///
+    /// The coverage says how many masters contributed to the minion count. The profile is the
+    /// cluster's set of timeouts. The feature level determines which features the masters may use.
+    fn summary(&self) -> Vec<String> {
+        let status = &self.status;
+        let leader = status.leader.as_deref().unwrap_or("unknown");
+        let coverage = status.coverage.map(|coverage| format!(" ({coverage})")).unwrap_or_default();
+        let profile = status.timing.as_ref().map_or_else(|| "unknown".into(), describe_profile);
+        let (generation, version) = status.master_list;
+
+        let mut lines = vec![
+            format!("leader: {leader} (term {}), answered by {}", status.term, self.master),
+            format!(
+                "minions: {} connected{coverage}, {} accepted; open jobs: {}",
+                status.minions_connected, status.minions_accepted, status.jobs_open
+            ),
+            format!("profile: {profile}; preferred region: {}", preferred_region(status)),
+            format!("feature level: {}", status.level),
+            format!(
+                "cluster: {} (master list: generation {generation}, version {version})",
+                status.cluster
+            ),
+            format!("CA fingerprint: {}", status.ca_fingerprint),
+        ];
+        lines.extend(status.backup.as_ref().map(describe_backups));
+        lines.iter().map(|line| style::sanitize(line)).collect()
+    }
+
+    /// Builds the table of the masters, below `headline` and the summary.
+    fn table_below(&self, headline: &str) -> Table {
+        let mut table = Table::new(&[
+            "MASTER",
+            "ROLE",
+            "REACHABLE",
+            "LAST INDEX",
+            "LAG",
+            "ROUND TRIP",
+            "VERSION",
+            "REGION",
+            "ZONE",
+            "MINIONS",
+            "API",
+        ]);
+        table.add_preamble(headline.lines());
+        table.add_preamble(self.summary().iter().map(String::as_str).chain([""]));
+
+        for member in &self.status.members {
+            table.row([
+                member.name.clone(),
+                describe_role(member),
+                if member.reachable { "yes" } else { "NO" }.into(),
+                number_or_empty(member.last_log),
+                number_or_empty(member.lag),
+                round_trip(member),
+                member.version.clone().unwrap_or_default(),
+                member.region.clone(),
+                member.zone.clone(),
+                number_or_empty(member.minions),
+                member.endpoints.api.to_string(),
+            ]);
+            for remark in remarks(member, self.status.level) {
+                table.note(style::sanitize(&format!("{}: {remark}", member.name)));
+            }
+        }
+        table
+    }
 }
 
 /// Formats a number, or returns an empty string if it is unknown.
@@ -84,112 +153,29 @@ impl Printable for Status {
         crate::output::document(self)
     }
 
-    /// Formats the cluster status in Salt's nested style: the headline, facts about the cluster,
-    /// the backups, and each master.
-    ///
-    /// The coverage says how many masters contributed to the minion count. The profile is the
-    /// cluster's set of timeouts. The feature level determines which features the masters may use.
-    fn nested(&self) -> String {
-        let status = &self.status;
-        let mut out = self.headline();
-
-        let coverage = status.coverage.map(|coverage| format!(" ({coverage})")).unwrap_or_default();
-        let facts = json!({
-            "leader": status.leader.as_deref().unwrap_or("unknown"),
-            "term": status.term,
-            "cluster": status.cluster,
-            "CA fingerprint": status.ca_fingerprint,
-            "minions": format!(
-                "{} connected{coverage}, {} accepted",
-                status.minions_connected, status.minions_accepted
-            ),
-            "open jobs": status.jobs_open,
-            "profile": status.timing.as_ref().map_or_else(|| "unknown".into(), describe_profile),
-            "preferred region": preferred_region(status),
-            "feature level": status.level,
-            "master list": format!(
-                "generation {}, version {}",
-                status.master_list.0, status.master_list.1
-            ),
-            "answered by": self.master,
-        });
-
-        out += &nested::text(&facts, nested::ORDERED);
-        if let Some(backup) = &status.backup {
-            out += &nested::entry("backups", &backup_fields(backup), nested::ORDERED);
-        }
-
-        let members: saltern_wire::Map = status
-            .members
-            .iter()
-            .map(|member| (member.name.clone(), member_fields(member)))
-            .collect();
-        out + &nested::entry("members", &members.into(), nested::ORDERED)
+    fn text(&self) -> String {
+        self.table_below(&self.headline()).text()
     }
 
-    /// Formats the cluster status as a table with one row for each master, below the headline.
     fn table(&self) -> Table {
-        let status = &self.status;
-        let mut table = Table::new(&[
-            "MASTER",
-            "ROLE",
-            "REACHABLE",
-            "TERM",
-            "LAST INDEX",
-            "LAG",
-            "ROUND TRIP",
-            "VERSION",
-            "REGION",
-            "MINIONS",
-            "API",
-        ]);
-
-        table.add_preamble(style::strip_colors(&self.headline()).lines());
-        for member in &status.members {
-            table.row([
-                member.name.clone(),
-                describe_role(member),
-                if member.reachable { "yes" } else { "NO" }.into(),
-                status.term.to_string(),
-                number_or_empty(member.last_log),
-                number_or_empty(member.lag),
-                round_trip(member),
-                member.version.clone().unwrap_or_default(),
-                member.region.clone(),
-                number_or_empty(member.minions),
-                member.endpoints.api.to_string(),
-            ]);
-        }
-
-        table
+        self.table_below(&style::strip_colors(&self.headline()))
     }
 }
 
-/// Formats a master's software version and the newest feature level (cluster protocol version) that
-/// it supports. The result is empty if the software version is unknown.
-fn version(member: &MemberStatus) -> String {
-    let level =
-        member.level.map(|level| format!(" (supports feature level {level})")).unwrap_or_default();
-    member.version.as_ref().map(|version| format!("{version}{level}")).unwrap_or_default()
-}
-
-/// Returns the fields that describe the scheduled backups of the master that responded.
-fn backup_fields(backup: &BackupStatus) -> Value {
-    let age = backup
-        .age_seconds
-        .map_or_else(|| "no backup yet".to_owned(), |age| human_millis(age.saturating_mul(1_000)));
-    let last_attempt = match &backup.failure {
-        Some(cause) => format!("FAILED: {cause}"),
-        None => "done".to_owned(),
-    };
-    json!({
-        "dir": backup.dir,
-        "newest": backup.newest.as_deref().unwrap_or("none"),
-        "age": age,
-        "bytes": backup.bytes,
-        "kept": backup.kept,
-        "last attempt": last_attempt,
-    })
+/// Describes the scheduled backups of the master that responded.
+fn describe_backups(backup: &BackupStatus) -> String {
+    let mut text = format!("backups: {} kept in {}; ", backup.kept, backup.dir);
+    match backup.newest.as_ref().zip(backup.age_seconds) {
+        Some((newest, age_seconds)) => {
+            let age = human_millis(age_seconds.saturating_mul(1_000));
+            text += &format!("the newest is {newest} ({age} old, {} bytes)", backup.bytes);
+        }
+        None => text += "no backup yet",
+    }
+    if let Some(cause) = &backup.failure {
+        text += &format!("; the last attempt FAILED: {cause}");
+    }
+    text
 }
 
 /// Formats the cluster's timing profile (the set of timeouts that suits its network latency), and
@@ -246,52 +232,34 @@ fn catch_up_progress(member: &MemberStatus) -> Option<(u64, String)> {
     ))
 }
 
-/// Returns the fields that the nested format shows for one master, the most important first. For a
-/// master that is quarantined and must rejoin the cluster, returns the cause and the remedy instead
-/// of its statistics.
-fn member_fields(member: &MemberStatus) -> Value {
-    let or_unknown = |text: String| if text.is_empty() { "unknown".to_owned() } else { text };
+/// Returns what is unusual about `member`, in a cluster that has the feature level `level`.
+fn remarks(member: &MemberStatus, level: u32) -> Vec<String> {
+    let mut remarks = Vec::new();
     if let Some(cause) = &member.quarantined {
-        return json!({
-            "role": member.role,
-            "reachable": member.reachable,
-            "cause": cause,
-            "remedy": "run `saltern-master rejoin` on that machine, then start the master",
-            "region": member.region,
-            "zone": member.zone,
-            "api": member.endpoints.api,
-        });
+        remarks.push(format!(
+            "quarantined: {cause}; run `saltern-master rejoin` on that machine, then start the \
+             master"
+        ));
+    }
+    if let Some((_, progress)) = catch_up_progress(member) {
+        remarks.push(format!("catching up: {progress}"));
+    }
+    if let Some(supported) = member.level.filter(|supported| *supported != level) {
+        remarks.push(format!("supports feature level {supported}"));
     }
 
-    let p99 = member
-        .round_trip
-        .map_or_else(String::new, |stats| format!(" (p99 {})", latency(stats.p99_us, 2)));
-    let mut fields = json!({
-        "role": describe_role(member),
-        "reachable": member.reachable,
-        "state": member.state,
-        "catching up": catch_up_progress(member).map_or_else(|| "no".to_owned(), |(_, text)| text),
-        "last index": or_unknown(number_or_empty(member.last_log)),
-        "lag": or_unknown(number_or_empty(member.lag)),
-        "round trip": or_unknown(round_trip(member) + &p99),
-        "version": or_unknown(version(member)),
-        "region": member.region,
-        "zone": member.zone,
-        "minions": or_unknown(number_or_empty(member.minions)),
-        "api": member.endpoints.api,
-    });
-
-    if let Some(ports) = &member.gateway {
-        fields["gateway"] = ports.to_string().into();
+    if let Some(ports) = &member.gateway
+        && ports.state != GatewayState::Listening
+    {
+        remarks.push(format!("gateway {ports}"));
     }
     if let Some(files) = &member.files {
-        fields["files"] = files.to_string().into();
-        if !files.problems.is_empty() {
-            fields["sources"] = files.problems.clone().into();
+        if files.missing > 0 || files.error.is_some() {
+            remarks.push(files.to_string());
         }
+        remarks.extend(files.problems.iter().cloned());
     }
-
-    fields
+    remarks
 }
 
 #[cfg(test)]
@@ -377,18 +345,16 @@ mod tests {
         };
 
         page.status.backup = Some(BackupStatus { age_seconds: Some(75), ..backup.clone() });
-        let nested = style::strip_colors(&text(&page, Format::Nested));
-        assert!(
-            nested.contains("age:\n        75 s") && nested.contains("last attempt:\n        done"),
-            "{nested}"
-        );
+        let shown = page.text();
+        let expected = "\nbackups: 2 kept in /b; the newest is x.archive (75 s old, 0 bytes)\n";
+        assert!(shown.contains(expected), "{shown}");
 
         page.status.backup =
             Some(BackupStatus { failure: Some("the disk is full".into()), ..backup });
-        let nested = style::strip_colors(&text(&page, Format::Nested));
+        let shown = page.text();
         assert!(
-            nested.contains("no backup yet") && nested.contains("FAILED: the disk is full"),
-            "{nested}"
+            shown.contains("no backup yet; the last attempt FAILED: the disk is full"),
+            "{shown}"
         );
     }
 
@@ -412,47 +378,36 @@ mod tests {
 
     #[test]
     fn quorum_and_tolerance_come_first() {
-        let nested = style::strip_colors(&text(&page(), Format::Nested));
-        assert!(
-            nested.starts_with(
-                "quorum: NO\nfailure tolerance: 0\nleader:\n    unknown\nterm:\n    7\n"
-            ),
-            "{nested}"
-        );
+        let page = page();
+        let ClusterStatus { cluster, ca_fingerprint, .. } = &page.status;
 
-        // The details of the masters follow, in this order.
-        let order = [
-            "members:",
-            "    m1:",
-            "role:",
-            "reachable:",
-            "last index:",
-            "0.1.0 (supports feature level 2)",
-            "    m2:",
-            "        unknown",
-        ];
-
-        let positions: Vec<usize> = order
-            .iter()
-            .map(|part| nested.find(part).unwrap_or_else(|| panic!("{part}: {nested}")))
-            .collect();
-        assert!(positions.is_sorted(), "{nested}");
-
-        assert!(nested.contains("8 connected (1/2 masters), 8 accepted"), "{nested}");
-        assert!(
-            nested.contains("geo (auto); not yet on m2")
-                && nested.contains("1.23 ms (p99 9.87 ms)"),
-            "{nested}"
-        );
-
-        // The table format starts with the same two lines.
-        let expect = "\
+        let expected = format!(
+            "\
 quorum: NO
 failure tolerance: 0
-MASTER  ROLE      REACHABLE  TERM  LAST INDEX  LAG  ROUND TRIP  VERSION  REGION  MINIONS  API
-m1      leader    yes        7     120         0    1.23 ms     0.1.0    eu      8        10.0.0.1:4511
-m2      follower  NO         7     -           -    -           -        eu      -        10.0.0.1:4511
-";
-        assert_eq!(text(&page(), Format::Table), expect);
+leader: unknown (term 7), answered by m1
+minions: 8 connected (1/2 masters), 8 accepted; open jobs: 0
+profile: geo (auto); not yet on m2; preferred region: eu
+feature level: 2
+cluster: {cluster} (master list: generation 1, version 3)
+CA fingerprint: {ca_fingerprint}
+
+MASTER  ROLE      REACHABLE  LAST INDEX  LAG  ROUND TRIP  VERSION  REGION  ZONE  MINIONS  API
+m1      leader    yes        120         0    1.23 ms     0.1.0    eu      a     8        {api}
+m2      follower  NO         -           -    -           -        eu      a     -        {api}
+",
+            api = "10.0.0.1:4511"
+        );
+        assert_eq!(style::strip_colors(&text(&page, Format::Text)), expected);
+        assert_eq!(text(&page, Format::Table), expected);
+    }
+
+    #[test]
+    fn only_what_is_unusual_about_a_master_is_remarked() {
+        assert!(remarks(&member("m1", true), 2).is_empty());
+        assert_eq!(remarks(&member("m1", true), 1), ["supports feature level 2"]);
+
+        let quarantined = MemberStatus { quarantined: Some("bad".into()), ..member("m2", false) };
+        assert!(remarks(&quarantined, 2)[0].starts_with("quarantined: bad; run `saltern-master"));
     }
 }

@@ -15,10 +15,10 @@ pub(super) async fn run(ttl: Duration, uses: u32, session: &mut Session) -> Resu
     let body = JoinTokenRequest { ttl_ms: cast::millis(ttl), uses };
     let response = session.client.send(CreateJoinToken.body(&body)).await?;
     let token: JoinTokenView = session.unwrap_response(response)?;
-    let expires = token.expires;
+    let expires = token.expires.to_the_second();
     session.screen.show(&JoinTokenOutput(token))?;
 
-    if session.screen.format() == Format::Nested {
+    if session.screen.format() == Format::Text {
         session.screen.note(&format!(
             "Run `saltern-master join` on the new machine and enter this token. It is valid until \
              {expires} for {uses} master{}, and is shown only once.",
@@ -36,13 +36,13 @@ impl Printable for JoinTokenOutput {
         document(&self.0)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         format!("{}\n", self.0.token)
     }
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["TOKEN", "EXPIRES"]);
-        table.row([self.0.token.clone(), self.0.expires.to_string()]);
+        table.row([self.0.token.clone(), self.0.expires.to_the_second()]);
         table
     }
 }

@@ -10,14 +10,10 @@ use saltern_wire::Value;
 /// Transfers leadership to the master `to`, or to a master that the leader chooses, and returns the
 /// exit code 0.
 ///
-/// Unless `yes` is set, first makes a dry run and asks the operator to confirm a change of leader.
-pub(super) async fn run(
-    to: Option<String>,
-    yes: bool,
-    session: &mut Session,
-) -> Result<u8, CliError> {
+/// Without `--yes`, first makes a dry run and asks the operator to confirm a change of leader.
+pub(super) async fn run(to: Option<String>, session: &mut Session) -> Result<u8, CliError> {
     let mut request = TransferRequest { to, dry_run: true };
-    if !yes {
+    if !session.screen.assumes_yes() {
         let planned: TransferResponse = request_transfer(&request, session).await?;
         if planned.from != planned.to {
             let question = format!(
@@ -49,7 +45,7 @@ impl Printable for TransferOutput {
         document(&self.0)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let TransferResponse { from, to, changed, took_ms } = &self.0;
         if *changed {
             format!("leadership transferred from {from} to {to} in {took_ms} ms\n")

@@ -20,7 +20,7 @@ pub fn judge(ranking: &Ranking) -> Vec<Finding> {
         let Some(usage) = &host.summary.running_out else { continue };
         let minion = host.minion.as_str();
         let remedy = format!(
-            "free or add space; `saltern stats {minion} --graph filesystems --last 7d` shows the \
+            "free or add space; `saltern stats {minion} --graph filesystems --since 7d` shows the \
              growth"
         );
         findings.push(Finding::warning(CHECK, minion, usage.text(), remedy));

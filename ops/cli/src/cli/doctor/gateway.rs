@@ -8,9 +8,10 @@ use saltern_wire::text::plural;
 
 const CONFIG_REMEDY: &str = "these minions may lose returns or stay away when a master fails, and \
                              without `sign_pub_messages` they accept unsigned jobs; \
-                             install the output of `saltern gateway minion-config` on them, unset \
-                             `process_count_max`, replace `state_queue: True` with a number, and \
-                             restart salt-minion; `saltern minion list` shows all of them";
+                             install the output of `saltern cluster gateway minion-config` on \
+                             them, unset `process_count_max`, replace `state_queue: True` with a \
+                             number, and restart salt-minion; `saltern minion list` shows all of \
+                             them";
 
 /// Returns a finding for the gateway of each reachable master, and the findings about the
 /// configuration of stock minions. Returns nothing for a cluster that has neither.
@@ -43,13 +44,13 @@ fn judge_master(master: &MemberStatus) -> Finding {
     match ports.state {
         GatewayState::Listening | GatewayState::Draining => Finding::ok("gateway", name, text),
         GatewayState::NoKey if ports.error.is_none() => {
-            let remedy = "take over the key of your Salt master with `saltern import --role keys`, \
-                          or generate a new one with `saltern gateway init`";
+            let remedy = "take over the key of your Salt master with `saltern migrate import \
+                          --role keys`, or generate a new one with `saltern cluster gateway init`";
             Finding::error("gateway", name, text, remedy)
         }
         GatewayState::NoKey => {
             let remedy = "this master cannot read the gateway's key; if no master can, store it \
-                          again with `saltern import --role keys --force`";
+                          again with `saltern migrate import --role keys --force`";
             Finding::error("gateway", name, text, remedy)
         }
         GatewayState::CannotBind => {

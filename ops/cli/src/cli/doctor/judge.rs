@@ -499,7 +499,7 @@ fn judge_backups(status: &ClusterStatus, answered_by: &str) -> Option<Finding> {
             "backups",
             answered_by,
             "no scheduled backup has been made yet",
-            "wait for the first scheduled backup, or make one now with `saltern snapshot save \
+            "wait for the first scheduled backup, or make one now with `saltern backup save \
              FILE`",
         ),
     })

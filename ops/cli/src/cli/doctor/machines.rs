@@ -35,7 +35,7 @@ pub fn judge(list: &MachineList, now: LogicalTime) -> Vec<Finding> {
     for orphan in &list.orphans {
         let name = orphan.name.as_str();
         let advice = match orphan.kind {
-            OrphanKind::Unrecorded => "adopt or destroy it",
+            OrphanKind::Unrecorded => "record or destroy it",
             OrphanKind::Missing => "delete its record and its key",
             OrphanKind::NotEnrolled => "check that it can reach the masters, or destroy it",
             OrphanKind::Duplicate => "destroy the extra instances",

@@ -11,7 +11,7 @@ const THROTTLED: &str = "exceeded the rate limit for events within the last ten 
                          events and their reactions are delayed";
 
 const IF_THROTTLED: &str = "find the events with `saltern event list`, and stop the script or \
-                            reaction that sends them; see how-to/send-events.md in the \
+                            reaction that sends them; see reference/minion-events.md in the \
                             documentation";
 
 /// Returns one warning for each kind of problem that some of `minions` have, with their names.
@@ -28,14 +28,14 @@ pub fn judge(minions: &[MinionView]) -> Vec<Finding> {
             "minions",
             |minion| minion.problems.invalid_entries > 0,
             "a schedule or beacon is invalid, so it does not run",
-            "see the reason with `saltern schedule list --minions TARGET` or `saltern beacon list \
-             TARGET`",
+            "see the reason with `saltern automation list --kind schedule TARGET` or \
+             `saltern automation list --kind beacon TARGET`",
         ),
         warn(
             "beacons",
             |minion| minion.problems.failing_beacons > 0,
             "a beacon is failing, so its events are missing",
-            "see the reason with `saltern beacon list TARGET`",
+            "see the reason with `saltern automation list --kind beacon TARGET`",
         ),
         warn(
             "schedules",

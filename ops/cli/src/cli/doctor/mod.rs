@@ -8,7 +8,9 @@
 //! The module [`probe`] takes the measurements, and [`judge`] evaluates them without any I/O.
 //! [`causes`] then orders the findings, and folds each consequence into its cause. The command
 //! changes nothing, apart from a temporary file in the data directory that it removes again.
+//! With `--bundle`, the module [`bundle`] writes the findings into a file for a bug report.
 
+pub(super) mod bundle;
 mod ca_shares;
 mod causes;
 mod congestion;
@@ -52,9 +54,11 @@ const DEFAULT_DATA_DIR: &str = "/var/lib/saltern/master";
 
 /// The arguments of `saltern doctor`.
 #[derive(Debug, Clone, clap::Args)]
-#[command(after_help = "Example:\n  saltern doctor -o table\n\n\
+#[command(
+    after_help = "Examples:\n  saltern doctor\n  saltern doctor --bundle /tmp/bundle.tar\n\n\
                         Exit codes:\n  0   no check found an error (there may be warnings)\n  1   \
-                        at least one check found an error\n  69  no master is reachable")]
+                        at least one check found an error\n  69  no master is reachable"
+)]
 pub struct DoctorArguments {
     /// The data directory of the master on this machine, whose disk is checked for free space and
     /// write latency
@@ -63,12 +67,17 @@ pub struct DoctorArguments {
     /// Skip the checks of this machine's clock, disk and open-file limits
     #[arg(long)]
     no_local: bool,
+    /// Write a tar file for a bug report instead, and exit with 0. It has the findings, the cluster
+    /// status, the settings and the metrics, but no secrets and no logs. The file must not exist
+    /// yet [default: ./saltern-debug-TIME.tar]
+    #[arg(long, value_name = "FILE")]
+    bundle: Option<Option<PathBuf>>,
 }
 
 impl DoctorArguments {
-    /// Returns arguments that run all checks, with `data_dir` as the local master's data directory.
-    pub(super) fn with_data_dir(data_dir: PathBuf) -> Self {
-        Self { data_dir, no_local: false }
+    /// Returns whether the command only reads, which it does unless it writes a bundle.
+    pub fn is_read_only(&self) -> bool {
+        self.bundle.is_none()
     }
 }
 
@@ -173,6 +182,10 @@ pub async fn run(
     entropy: Arc<dyn Entropy>,
     screen: &mut Screen,
 ) -> Result<u8, CliError> {
+    if let Some(file) = arguments.bundle.clone() {
+        return bundle::run(file, &arguments, global, entropy, screen).await;
+    }
+
     let findings = examine(&arguments, global, entropy, screen).await?;
     let errors = findings.iter().filter(|finding| finding.verdict == Verdict::Error).count();
     screen.show(&Findings(findings))?;
@@ -189,7 +202,7 @@ pub async fn run(
 /// Runs all checks and returns their findings: errors, then warnings, then the checks that passed.
 ///
 /// Fails if the cluster status or the minion list cannot be fetched.
-pub(super) async fn examine(
+async fn examine(
     arguments: &DoctorArguments,
     global: &GlobalOptions,
     entropy: Arc<dyn Entropy>,
@@ -321,7 +334,7 @@ impl Printable for Findings {
         self.0.iter().map(document).collect()
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let mut out = String::new();
         for finding in &self.0 {
             let (label, color) = verdict_label(finding.verdict);
@@ -386,7 +399,7 @@ mod tests {
         let finding = Finding { consequences, ..Finding::ok("sources", "base", "text") };
         let findings = Findings(vec![finding]);
 
-        for text in [findings.nested(), findings.table().text()] {
+        for text in [findings.text(), findings.table().text()] {
             assert!(text.contains("also dev: sources: is stale"), "{text}");
         }
     }

@@ -26,10 +26,11 @@ pub fn judge_destination(view: &AutomationView) -> Option<Finding> {
     let name = &view.id().0;
     let text = format!(
         "the returner cannot write to its destination, which has been down or has refused it since \
-         {since}"
+         {}",
+        since.to_the_second()
     );
     let remedy = format!(
-        "see the destination's error with `saltern returner show {name}`; the records wait, and \
+        "see the destination's error with `saltern automation show {name}`; the records wait, and \
          are lost if their events expire; see runbook/returner.md in the documentation"
     );
     Some(Finding::error("returners", name, text, remedy))
@@ -44,7 +45,7 @@ pub fn judge_lag(view: &AutomationView) -> Option<Finding> {
             "the schedule is ahead of the masters' clocks, which were set back; its next run is {}",
             view.next_run_text()
         );
-        let remedy = "if the clocks are right now, run `saltern schedule reset`";
+        let remedy = "if the clocks are right now, run `saltern automation reset`";
         return Some(Finding::error("schedules", name, text, remedy));
     }
 

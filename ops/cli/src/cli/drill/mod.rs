@@ -10,7 +10,7 @@ pub(super) mod pages;
 mod run;
 mod schedule;
 
-use super::{CliError, GlobalOptions};
+use super::{CliError, EXIT_NO_MATCH, GlobalOptions};
 use crate::output::Screen;
 use saltern_drill::report::{self, Report};
 use saltern_drill::scenario::{self, FILE_BYTES_MAX, SHIPPED, Scenario};
@@ -74,7 +74,7 @@ pub async fn run(
 ) -> Result<u8, CliError> {
     match command {
         DrillCommand::List => {
-            screen.show(&pages::ScenarioList(builtin_scenarios()?))?;
+            screen.show(&pages::scenario_list(&builtin_scenarios()?))?;
             Ok(0)
         }
         DrillCommand::Plan(arguments) => run::run(arguments, true, global, entropy, screen).await,
@@ -148,7 +148,7 @@ fn reports_dir(given: Option<PathBuf>) -> Result<PathBuf, CliError> {
 /// prefix of its id or `latest`. Without a selector, lists all stored drills. `reports` overrides
 /// the default directory.
 ///
-/// Returns the exit code of the drill's verdict, 1 if no drill matches, or 0 for the list.
+/// Returns the exit code of the drill's verdict, 2 if no drill matches, or 0 for the list.
 fn show_reports(
     selector: Option<&str>,
     reports: Option<PathBuf>,
@@ -160,7 +160,7 @@ fn show_reports(
         if runs.is_empty() {
             screen.note(&format!("No drill reports found in {}.", dir.display()))?;
         }
-        screen.show(&pages::DrillRunList(runs))?;
+        screen.show(&pages::run_list(&runs))?;
         return Ok(0);
     };
 
@@ -174,7 +174,7 @@ fn show_reports(
             "drill run {selector:?} not found in {}; list the runs with `saltern drill report`",
             dir.display()
         ))?;
-        return Ok(1);
+        return Ok(EXIT_NO_MATCH);
     };
 
     let (path, report): (PathBuf, Report) = runs.swap_remove(index);

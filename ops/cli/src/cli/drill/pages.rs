@@ -2,7 +2,7 @@
 
 use crate::output::style::{self, BAD, HEAD, TEXT, WARN};
 use crate::output::table::Table;
-use crate::output::{Printable, document};
+use crate::output::{List, Printable, document};
 use saltern_api_types::Forecast;
 use saltern_drill::judge::Verdict;
 use saltern_drill::plan::Plan;
@@ -16,37 +16,21 @@ use serde::Serialize;
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
-/// The output of `drill list`: the built-in scenarios.
-pub(super) struct ScenarioList(pub Vec<Scenario>);
-
-impl Printable for ScenarioList {
-    fn document(&self) -> Value {
-        document(&self.0)
+/// Builds the list of the built-in `scenarios`.
+pub(super) fn scenario_list(scenarios: &[Scenario]) -> List {
+    let mut table = Table::new(&["SCENARIO", "DRILL", "WHAT", "WRITE GAP", "MINION GAP P99"]);
+    for scenario in scenarios {
+        let minions =
+            scenario.objectives.minion_gap_p99_ms.map(|ms| format!("≤ {}", human_millis(ms)));
+        table.row([
+            scenario.id.clone(),
+            scenario.drill.clone().unwrap_or_default(),
+            scenario.title.clone(),
+            format!("≤ {}", human_millis(scenario.objectives.write_gap_ms)),
+            minions.unwrap_or_default(),
+        ]);
     }
-
-    fn lines(&self) -> Vec<Value> {
-        self.0.iter().map(document).collect()
-    }
-
-    fn nested(&self) -> String {
-        self.table().text()
-    }
-
-    fn table(&self) -> Table {
-        let mut table = Table::new(&["SCENARIO", "DRILL", "WHAT", "WRITE GAP", "MINION GAP P99"]);
-        for scenario in &self.0 {
-            let minions =
-                scenario.objectives.minion_gap_p99_ms.map(|ms| format!("≤ {}", human_millis(ms)));
-            table.row([
-                scenario.id.clone(),
-                scenario.drill.clone().unwrap_or_default(),
-                scenario.title.clone(),
-                format!("≤ {}", human_millis(scenario.objectives.write_gap_ms)),
-                minions.unwrap_or_default(),
-            ]);
-        }
-        table
-    }
+    List::new(scenarios, table)
 }
 
 /// The plan of a drill, with its scenario, forecast, cluster id and canary minions.
@@ -163,7 +147,7 @@ impl Printable for Planned {
         document(&PlanDocument { planned: self, allowed: self.plan.refused.is_empty() })
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         self.text()
     }
 
@@ -197,7 +181,7 @@ impl Printable for DrillReportOutput {
 
     /// Formats the report of a drill (a fault injection test) for the operator: the verdict, the
     /// measurements, and any problems that were found.
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let report = &self.0;
         let findings = &self.0.findings;
         let colour = match findings.verdict {
@@ -308,63 +292,48 @@ impl Printable for DrillReportOutput {
     }
 }
 
-/// The list of earlier drills (fault injection tests), each with the directory of its report.
-pub(super) struct DrillRunList(pub Vec<(PathBuf, Report)>);
+/// Builds the list of earlier drills from `runs`, which has the directory and the report of each,
+/// oldest first. The table begins with the newest, so that shortening leaves out the oldest.
+pub(super) fn run_list(runs: &[(PathBuf, Report)]) -> List {
+    let lines: Vec<RunLine<'_>> = runs
+        .iter()
+        .map(|(dir, report)| RunLine {
+            drill: &report.drill,
+            scenario: &report.scenario.id,
+            started: &report.started,
+            verdict: report.findings.verdict,
+            write_gap_ms: report.findings.write_gap_ms,
+            minion_gap_p99_ms: report.findings.minion_gaps_ms.map(|spread| spread.p99),
+            lost: report.findings.lost.0,
+            duplicated: report.findings.duplicated.0,
+            dir,
+        })
+        .collect();
 
-impl Printable for DrillRunList {
-    fn document(&self) -> Value {
-        Value::Array(self.lines())
+    let mut table = Table::new(&[
+        "RUN",
+        "STARTED",
+        "SCENARIO",
+        "VERDICT",
+        "WRITE GAP",
+        "MINION GAP P99",
+        "LOST",
+        "DUPLICATED",
+    ]);
+    for line in lines.iter().rev() {
+        let cells = [
+            line.drill.chars().take(8).collect(),
+            line.started.to_owned(),
+            line.scenario.to_owned(),
+            line.verdict.name().to_owned(),
+            human_millis(line.write_gap_ms),
+            line.minion_gap_p99_ms.map(human_millis).unwrap_or_default(),
+            line.lost.to_string(),
+            line.duplicated.to_string(),
+        ];
+        table.row_with_verdict(cells, line.verdict != Verdict::Pass);
     }
-
-    fn lines(&self) -> Vec<Value> {
-        let line = |(path, report): &(PathBuf, Report)| {
-            document(&RunLine {
-                drill: &report.drill.to_string(),
-                scenario: &report.scenario.id,
-                started: &report.started,
-                verdict: report.findings.verdict,
-                write_gap_ms: report.findings.write_gap_ms,
-                minion_gap_p99_ms: report.findings.minion_gaps_ms.map(|spread| spread.p99),
-                lost: report.findings.lost.0,
-                duplicated: report.findings.duplicated.0,
-                dir: path,
-            })
-        };
-        self.0.iter().map(line).collect()
-    }
-
-    fn nested(&self) -> String {
-        self.table().text()
-    }
-
-    fn table(&self) -> Table {
-        let mut table = Table::new(&[
-            "RUN",
-            "STARTED",
-            "SCENARIO",
-            "VERDICT",
-            "WRITE GAP",
-            "MINION GAP P99",
-            "LOST",
-            "DUPLICATED",
-        ]);
-
-        for (_, report) in &self.0 {
-            let findings = &report.findings;
-            table.row([
-                report.drill.chars().take(8).collect(),
-                report.started.clone(),
-                report.scenario.id.clone(),
-                findings.verdict.name().into(),
-                human_millis(findings.write_gap_ms),
-                findings.minion_gaps_ms.map(|spread| human_millis(spread.p99)).unwrap_or_default(),
-                findings.lost.0.to_string(),
-                findings.duplicated.0.to_string(),
-            ]);
-        }
-
-        table
-    }
+    List::new(&lines, table)
 }
 
 /// The plan of a drill, and whether the guardrails allow it.

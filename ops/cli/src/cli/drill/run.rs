@@ -42,9 +42,6 @@ pub struct RunArguments {
     /// cluster. On a terminal, you are prompted for it
     #[arg(long, value_name = "CLUSTER-ID")]
     pub confirm: Option<String>,
-    /// Show what would be done, without injecting any faults
-    #[arg(long)]
-    pub dry_run: bool,
     /// The minions that run test jobs during the drill [default: a random choice of connected
     /// minions]
     #[arg(long, value_name = "MINION,…", value_delimiter = ',')]
@@ -78,8 +75,8 @@ struct PreparedDrill {
     seed: u64,
 }
 
-/// Plans a drill (a fault injection test) and prints the plan. Unless `plan_only` or `--dry-run` is
-/// set, then asks for confirmation and runs the drill.
+/// Plans a drill (a fault injection test) and prints the plan. Unless `plan_only` is set, then
+/// asks for confirmation and runs the drill.
 ///
 /// Returns `EXIT_GUARDRAIL` if a safety limit forbids the plan, 0 if only an allowed plan was
 /// printed, and otherwise the exit code of the drill's verdict.
@@ -102,7 +99,7 @@ pub(super) async fn run(
         canaries: prepared.canaries.clone(),
     };
 
-    if plan_only || arguments.dry_run {
+    if plan_only {
         let refused = !page.plan.refused.is_empty();
         screen.show(&page)?;
         return Ok(if refused { EXIT_GUARDRAIL } else { 0 });
@@ -224,7 +221,7 @@ fn choose_canaries(
     if let Some(absent) = arguments.canaries.iter().find(|name| !connected.contains(name)) {
         return Err(CliError::Usage(format!(
             "invalid --canaries: minion {absent} is not connected; choose from `saltern minion \
-             list --state connected`"
+             list`"
         )));
     }
     if !arguments.canaries.is_empty() {
@@ -452,7 +449,6 @@ mod tests {
         let arguments = |canaries: &[&str]| RunArguments {
             scenario: "leader-crash".into(),
             confirm: None,
-            dry_run: false,
             canaries: canaries.iter().map(|name| (*name).to_owned()).collect(),
             sacrifice: Some("m5".into()),
             seed: None,

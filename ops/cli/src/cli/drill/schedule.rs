@@ -176,7 +176,7 @@ mod tests {
     #[test]
     fn written_units_contain_the_command_and_the_schedule() {
         let dir = tempfile::tempdir().expect("a directory");
-        let mut screen = Screen::standard(Format::Nested, ColorWhen::Never);
+        let mut screen = Screen::standard(Format::Text, ColorWhen::Never);
         assert_eq!(run(&arguments(dir.path().into()), &mut screen).expect("written"), 0);
 
         let service =
@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn special_characters_and_relative_paths_are_rejected() {
-        let mut screen = Screen::standard(Format::Nested, ColorWhen::Never);
+        let mut screen = Screen::standard(Format::Text, ColorWhen::Never);
         let mut wrong = arguments("/nowhere".into());
         wrong.confirm = "4f1c2a90\nExecStart=/bin/false".into();
         assert!(

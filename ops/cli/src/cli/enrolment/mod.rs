@@ -1,5 +1,5 @@
-//! The command `saltern enrolment`, which manages the secrets with which new minions get their keys
-//! accepted automatically. The masters receive only a public key derived from each secret.
+//! The command `saltern key enrolment`, which manages the secrets with which new minions get their
+//! keys accepted automatically. The masters receive only a public key derived from each secret.
 //!
 //! The commands that enrol hosts over SSH use [`MinionToken`] and [`needs_token`].
 
@@ -8,7 +8,7 @@ mod user_data;
 use super::duration::parse as parse_duration;
 use super::{CliError, Session};
 use crate::output::table::Table;
-use crate::output::{Printable, document};
+use crate::output::{List, Printable};
 use saltern_api_types::endpoints::{AddEnrolments, Endpoint, ListEnrolments, RevokeEnrolment};
 use saltern_api_types::{ApiErrorCode, KeyView};
 use saltern_client::Client;
@@ -19,7 +19,7 @@ use saltern_wire::crypto::Fingerprint;
 use saltern_wire::enrolment::{EnrolmentSecret, secret_id_of};
 use saltern_wire::id::TokenId;
 use saltern_wire::io::{Address, AddressError};
-use saltern_wire::{MinionId, Value};
+use saltern_wire::{LogicalTime, MinionId, Value};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -32,15 +32,15 @@ const MINION_TOKEN_TTL: Duration = Duration::from_secs(15 * 60);
 /// The port of a master's sessions, unless `--master` names another.
 const SESSION_PORT_DEFAULT: u16 = 4506;
 
-/// The subcommands of `saltern enrolment`.
+/// The subcommands of `saltern key enrolment`.
 #[derive(Debug, clap::Subcommand)]
 pub enum EnrolmentCommand {
     /// Create a token with which new minions are accepted automatically
     ///
     /// Set it as `enrolment_token` in the minion's configuration. The token is printed only once.
-    #[command(after_help = "Examples:\n  saltern enrolment token 'web-*' --uses 20 --ttl 1d\n  \
-                            saltern enrolment token 'web-*' --cloud-init --grain role=web \
-                            --highstate")]
+    #[command(after_help = "Examples:\n  saltern key enrolment token 'web-*' --uses 20 \
+                            --ttl 1d\n  saltern key enrolment token 'web-*' --cloud-init \
+                            --grain role=web --highstate")]
     Token {
         /// A glob of the minion ids that may use the token. Keep it narrow, because a minion
         /// chooses its own id and receives the pillar for that id
@@ -57,7 +57,7 @@ pub enum EnrolmentCommand {
     /// Accept new minions automatically if a grain has one of the allowed values
     ///
     /// The minion must list the grain under `autosign_grains` in its configuration.
-    #[command(after_help = "Example:\n  saltern enrolment autosign 'web-*' uuid \
+    #[command(after_help = "Example:\n  saltern key enrolment autosign 'web-*' uuid \
                             /etc/salt/autosign_grains/uuid")]
     Autosign {
         /// A glob of the minion ids that may be accepted
@@ -74,20 +74,20 @@ pub enum EnrolmentCommand {
         ttl: Option<Duration>,
     },
     /// List the enrolment tokens and grain values, without their secrets
-    #[command(after_help = "Example:\n  saltern enrolment list")]
+    #[command(after_help = "Example:\n  saltern key enrolment list")]
     List,
     /// Revoke an enrolment token or grain value
     ///
     /// Minions that were already accepted with it stay accepted.
-    #[command(after_help = "Example:\n  saltern enrolment revoke 3fa94c07d1e2b568")]
+    #[command(after_help = "Example:\n  saltern key enrolment revoke 3fa94c07d1e2b568")]
     Revoke {
-        /// The id shown by `saltern enrolment list`
+        /// The id shown by `saltern key enrolment list`
         id: TokenId,
     },
 }
 
-/// Runs a `saltern enrolment` subcommand and returns the exit code. An enrolment is a secret with
-/// which a new minion gets its key accepted automatically.
+/// Runs a `saltern key enrolment` subcommand and returns the exit code. An enrolment is a secret
+/// with which a new minion gets its key accepted automatically.
 ///
 /// Fails if the file of grain values is unreadable or empty, if a request fails, or if the output
 /// cannot be written.
@@ -132,14 +132,16 @@ pub async fn run(command: EnrolmentCommand, session: &mut Session) -> Result<u8,
             }
 
             // Print the new enrolments in the order of the file.
-            let all = list(session).await?.0;
+            let all = list(session).await?;
             let in_order_of_file =
                 keys.iter().filter_map(|key| all.iter().find(|enrolment| enrolment.key == *key));
-            session.screen.show(&Enrolments(in_order_of_file.cloned().collect()))?;
+            let added: Vec<Enrolment> = in_order_of_file.cloned().collect();
+            session.screen.show(&enrolment_list(&added))?;
         }
         EnrolmentCommand::List => {
             let all = list(session).await?;
-            session.screen.show(&all)?;
+            let if_empty = "There are no enrolment tokens or autosign grain values.";
+            session.screen.show_list(&enrolment_list(&all), if_empty)?;
         }
         EnrolmentCommand::Revoke { id } => {
             session.client.send(RevokeEnrolment { id }).await?;
@@ -242,9 +244,9 @@ async fn register_token(
     Ok(())
 }
 
-async fn list(session: &mut Session) -> Result<Enrolments, CliError> {
+async fn list(session: &mut Session) -> Result<Vec<Enrolment>, CliError> {
     let answer = session.client.send(ListEnrolments).await?;
-    session.unwrap_response(answer).map(Enrolments)
+    session.unwrap_response(answer)
 }
 
 /// Reads grain values from `file`, one per line, skipping blank lines and `#` comments. Fails if
@@ -271,7 +273,7 @@ impl Printable for EnrolmentTokenPage {
         json!({ "id": secret_id_of(&self.0.public_key()), "token": self.0.text() })
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         format!("{}\n", self.0.text())
     }
 
@@ -282,45 +284,23 @@ impl Printable for EnrolmentTokenPage {
     }
 }
 
-struct Enrolments(Vec<Enrolment>);
-
-impl Printable for Enrolments {
-    fn document(&self) -> Value {
-        document(&self.0)
+fn enrolment_list(enrolments: &[Enrolment]) -> List {
+    let mut table = Table::new(&["ID", "SECRET", "MINIONS", "USES LEFT", "EXPIRES"]);
+    for Enrolment { id, grain, minions, uses, expires, key: _, created: _ } in enrolments {
+        table.row([
+            id.to_string(),
+            grain.as_ref().map_or_else(|| "token".into(), |grain| format!("grain {grain}")),
+            minions.clone(),
+            uses.map_or_else(|| "any".into(), |uses| uses.to_string()),
+            expires.map_or_else(|| "never".into(), LogicalTime::to_the_second),
+        ]);
     }
-
-    fn lines(&self) -> Vec<Value> {
-        self.0.iter().map(document).collect()
-    }
-
-    fn nested(&self) -> String {
-        self.table().text()
-    }
-
-    fn table(&self) -> Table {
-        let mut table = Table::new(&["ID", "SECRET", "MINIONS", "USES LEFT", "EXPIRES"]);
-        for Enrolment { id, grain, minions, uses, expires, key: _, created: _ } in &self.0 {
-            table.row([
-                id.to_string(),
-                grain.as_ref().map_or_else(|| "token".into(), |grain| format!("grain {grain}")),
-                minions.clone(),
-                uses.map_or_else(|| "any".into(), |uses| uses.to_string()),
-                expires.map_or_else(|| "never".into(), |expires| expires.to_string()),
-            ]);
-        }
-
-        if self.0.is_empty() {
-            table.note("There are no enrolment tokens or autosign grain values.");
-        }
-
-        table
-    }
+    List::new(enrolments, table)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_wire::LogicalTime;
 
     #[test]
     fn a_token_is_needed_only_if_it_can_get_the_key_accepted() {

@@ -1,4 +1,4 @@
-//! The options of `saltern enrolment token` that wrap the token in user data, for machines that
+//! The options of `saltern key enrolment token` that wrap the token in user data, for machines that
 //! another tool creates.
 
 use super::parse_master;
@@ -80,7 +80,7 @@ impl Printable for UserData {
         json!({ "id": id, "token": self.token.text(), "user_data": self.text })
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         self.text.clone()
     }
 

@@ -11,7 +11,7 @@ pub(super) use rollback::{show_open_work, unfreeze};
 use super::{CliError, Session};
 use crate::output::style::sanitize;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use pages::{Environments, FileDiffOutput, FileListOutput, FileLogOutput};
+use pages::{FileDiffOutput, environment_list, file_list, revision_list};
 use saltern_api_types::Answer;
 use saltern_api_types::endpoints::{
     Call, DiffRevisions, DownloadFile, Endpoint, ListEnvironments, ListFiles, ListRevisions,
@@ -19,6 +19,7 @@ use saltern_api_types::endpoints::{
 };
 use saltern_api_types::files::{EnvironmentView, FileChange, FileView, PushResult, RemoveSources};
 use saltern_api_types::query::{DiffQuery, EnvironmentQuery, FileListQuery, FileQuery};
+use saltern_api_types::revisions::RevisionSummary;
 use saltern_model::environment::{FileRevision, current_of};
 use saltern_model::rollback::freeze_notice;
 use saltern_wire::files::{Environment, SourceKind, TreeKind};
@@ -39,11 +40,15 @@ pub enum FilesCommand {
                             --pillar --env dev"
     )]
     Push(push::PushArguments),
+    /// Run the tests of a state tree on this machine, without a master
+    ///
+    /// The tests for NAME.sls are in the file NAME.test.yaml next to it.
+    Test(super::migration::TestArguments),
     /// List the environments, with their sources and the masters that have their files
-    #[command(after_help = "Example:\n  saltern files environments -o table")]
+    #[command(after_help = "Example:\n  saltern files environments")]
     Environments,
     /// List the files of a revision
-    #[command(after_help = "Example:\n  saltern files list nginx -o table")]
+    #[command(after_help = "Example:\n  saltern files list nginx")]
     List {
         /// List only this file or directory
         path: Option<String>,
@@ -76,7 +81,7 @@ pub enum FilesCommand {
     },
     /// List the available revisions of an environment, newest first
     ///
-    /// The list shows how many hosts have a last good run at each revision, and which files the
+    /// The list shows how many minions have a last good run at each revision, and which files the
     /// revision has changed.
     #[command(after_help = "Example:\n  saltern files log --env dev")]
     Log(EnvironmentOptions),
@@ -93,9 +98,6 @@ pub enum FilesCommand {
     /// asks for confirmation.
     #[command(after_help = "Example:\n  saltern files unprotect --env dev")]
     Unprotect {
-        /// Do not ask for confirmation
-        #[arg(long, short)]
-        yes: bool,
         #[command(flatten)]
         which: EnvironmentOptions,
     },
@@ -110,9 +112,6 @@ pub enum FilesCommand {
         /// [default: the newest staged revision]
         #[arg(value_name = "REVISION")]
         revision: Option<String>,
-        /// Do not ask for confirmation
-        #[arg(long, short)]
-        yes: bool,
         #[command(flatten)]
         which: EnvironmentOptions,
     },
@@ -121,22 +120,19 @@ pub enum FilesCommand {
     /// The command shows what changes, and asks for confirmation. The environment then takes no
     /// pushes and ignores its Git remotes and watched directories, until you run `saltern unfreeze
     /// --env NAME`. Open batches, orchestrations and rollouts with another revision are paused.
-    /// Hosts get the restored revision when you apply states.
+    /// Minions get the restored revision when you apply states.
     ///
     /// Secrets in plain text cannot be recognized, so they come back with the earlier revision.
     #[command(after_help = "Examples:\n  saltern files rollback\n  saltern files rollback 3f2a9c \
                             --pillar")]
     Rollback {
         /// The revision to restore: its number in `saltern files log`, or a prefix of its id
-        /// [default: the newest earlier one that is last good on a host, or else the previous]
+        /// [default: the newest earlier one that is last good on a minion, or else the previous]
         #[arg(value_name = "REVISION")]
         to: Option<String>,
         /// Restore the pillar even if it has encrypted values that were replaced or removed since
         #[arg(long)]
         with_old_secrets: bool,
-        /// Do not ask for confirmation
-        #[arg(long, short)]
-        yes: bool,
         #[command(flatten)]
         which: EnvironmentOptions,
     },
@@ -153,9 +149,6 @@ pub enum FilesCommand {
         /// master's configuration are added again
         #[arg(long, value_parser = source_kind_parser())]
         source: Option<SourceKind>,
-        /// Do not ask for confirmation
-        #[arg(long, short)]
-        yes: bool,
         #[command(flatten)]
         which: EnvironmentOptions,
     },
@@ -165,7 +158,7 @@ pub enum FilesCommand {
 #[derive(Debug, clap::Args)]
 pub struct EnvironmentOptions {
     /// The name of the environment
-    #[arg(long = "env", alias = "saltenv", value_name = "NAME", default_value = "base")]
+    #[arg(long = "env", value_name = "NAME", default_value = "base")]
     environment: Environment,
     /// Use the pillar tree instead of the file tree
     #[arg(long)]
@@ -181,6 +174,7 @@ impl FilesCommand {
         !matches!(
             self,
             Self::Push(_)
+                | Self::Test(_)
                 | Self::Protect(_)
                 | Self::Unprotect { .. }
                 | Self::Promote { .. }
@@ -222,21 +216,20 @@ pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, Cli
             let pushed = push::run(arguments, session).await?;
             show_push_result(&pushed, session)?;
         }
+        FilesCommand::Test(arguments) => {
+            return super::migration::test(arguments, &mut session.screen).await;
+        }
         FilesCommand::Environments => {
-            let page = Environments(fetch_environments(session).await?);
-            if page.0.is_empty() && session.screen.format().is_human_readable() {
-                session.screen.note(
-                    "There are no environments yet. Upload a state tree with `saltern files push \
-                     DIR`.",
-                )?;
-            }
-            session.screen.show(&page)?;
+            let environments = fetch_environments(session).await?;
+            let if_empty = "There are no environments yet. Upload a state tree with `saltern files \
+                            push DIR`.";
+            session.screen.show_list(&environment_list(&environments), if_empty)?;
         }
         FilesCommand::List { path, at, which } => {
             let at = resolve_revision(&which.query(), at, session).await?;
             let path = path.map(strip_scheme).unwrap_or_default();
-            let page = FileListOutput(fetch_files(which.query(), Some(at), path, session).await?);
-            session.screen.show(&page)?;
+            let files = fetch_files(which.query(), Some(at), path, session).await?;
+            session.screen.show(&file_list(&files))?;
         }
         FilesCommand::Show { path, at, which } => {
             let EnvironmentQuery { tree, environment } = which.query();
@@ -251,34 +244,32 @@ pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, Cli
         FilesCommand::Log(which) => {
             let query = which.query();
             let response = session.client.send(SummarizeRevisions.query(&query)).await?;
-            let page = FileLogOutput(session.unwrap_response(response)?);
-            session.screen.show(&page)?;
+            let revisions: Vec<RevisionSummary> = session.unwrap_response(response)?;
+            session.screen.show(&revision_list(&revisions))?;
         }
         FilesCommand::Protect(which) => staging::protect(which, session).await?,
-        FilesCommand::Unprotect { yes, which } => staging::unprotect(which, yes, session).await?,
-        FilesCommand::Promote { revision, yes, which } => {
-            staging::promote(which, revision, yes, session).await?
+        FilesCommand::Unprotect { which } => staging::unprotect(which, session).await?,
+        FilesCommand::Promote { revision, which } => {
+            staging::promote(which, revision, session).await?
         }
-        FilesCommand::Rollback { to, with_old_secrets, yes, which } => {
-            rollback::roll_back(which, to, with_old_secrets, yes, session).await?
+        FilesCommand::Rollback { to, with_old_secrets, which } => {
+            rollback::roll_back(which, to, with_old_secrets, session).await?
         }
         FilesCommand::Update => {
             let is_current = update_sources(session).await?;
-            let page = Environments(fetch_environments(session).await?);
-            session.screen.show(&page)?;
+            let environments = fetch_environments(session).await?;
+            session.screen.show(&environment_list(&environments))?;
             return Ok(u8::from(!is_current));
         }
-        FilesCommand::Remove { source, yes, which } => {
+        FilesCommand::Remove { source, which } => {
             let request =
                 RemoveSources { tree: which.tree(), environment: which.environment, source };
-            if !yes {
-                let description = source
-                    .map_or("all sources".into(), |kind| format!("the {} source", kind.as_str()));
-                session.confirm(&format!(
-                    "This removes {description} of environment {}/{}.",
-                    request.tree, request.environment
-                ))?;
-            }
+            let description =
+                source.map_or("all sources".into(), |kind| format!("the {} source", kind.as_str()));
+            session.confirm(&format!(
+                "This removes {description} of environment {}/{}.",
+                request.tree, request.environment
+            ))?;
 
             let response = session.client.send(RemoveFiles.body(&request)).await?;
             show_push_result(&session.unwrap_response(response)?, session)?;

@@ -16,9 +16,9 @@ use saltern_model::open_work::{OpenWorkList, WorkKind};
 use saltern_model::rollback::RollbackRule;
 use saltern_wire::files::{Environment, TreeKind};
 
-/// Shows what restoring the revision `to` changes, asks for confirmation unless `yes` is set, and
-/// rolls the environment back. Without `to`, the masters choose the revision. They refuse a
-/// pillar with replaced or removed encrypted values unless `with_old_secrets` is set.
+/// Shows what restoring the revision `to` changes, asks for confirmation, and rolls the
+/// environment back. Without `to`, the masters choose the revision. They refuse a pillar with
+/// replaced or removed encrypted values unless `with_old_secrets` is set.
 ///
 /// Fails if there is no such revision, the operator declines, a request fails, or output cannot be
 /// written.
@@ -26,7 +26,6 @@ pub(super) async fn roll_back(
     which: EnvironmentOptions,
     to: Option<String>,
     with_old_secrets: bool,
-    yes: bool,
     session: &mut Session,
 ) -> Result<(), CliError> {
     // The operator must be shown the revision that the masters would restore.
@@ -41,7 +40,7 @@ pub(super) async fn roll_back(
     let current = current_of(&log).unwrap_or(&restored);
     let from = Some(current.commit.to_string());
     let changes = fetch_diff(which.query(), from, restored.commit.to_string(), session);
-    let changes = FileDiffOutput(changes.await?).nested();
+    let changes = FileDiffOutput(changes.await?).text();
     session.screen.note(changes.trim_end())?;
     if let Some(staged) = log.first().filter(|newest| newest.is_staged) {
         session.screen.warn(&format!(
@@ -65,7 +64,7 @@ pub(super) async fn roll_back(
         replaces: None,
         with_old_secrets,
     };
-    if !yes {
+    if !session.screen.assumes_yes() {
         for work in &open_work.items {
             let verb = match (work.kind.can_pause(), work.is_spared) {
                 (false, _) => "cannot pause",
@@ -81,7 +80,7 @@ pub(super) async fn roll_back(
             which.environment,
             restored.commit.short(),
             restored.by,
-            restored.time
+            restored.time.to_the_second()
         )))?;
         request.replaces = Some(current.version);
         request.to.get_or_insert_with(|| restored.version.to_string());
@@ -92,7 +91,7 @@ pub(super) async fn roll_back(
     show_push_result(&published, session)?;
     show_open_work(&open_work, session)?;
     Ok(session.screen.note(
-        "Hosts keep what they have until you apply states. To see the changes, run: saltern plan \
+        "Minions keep what they have until you apply states. To see the changes, run: saltern plan \
          '*'",
     )?)
 }
@@ -101,7 +100,7 @@ pub(super) async fn roll_back(
 fn explain(rule: RollbackRule) -> Option<&'static str> {
     match rule {
         RollbackRule::Named => None,
-        RollbackRule::LastGood => Some("the newest earlier one that is last good on a host"),
+        RollbackRule::LastGood => Some("the newest earlier one that is last good on a minion"),
         RollbackRule::Previous => {
             Some("the previous one, because no earlier one is last good on any host")
         }
@@ -128,23 +127,20 @@ fn note_hidden_work(open_work: &OpenWorkList, session: &mut Session) -> Result<(
     Ok(())
 }
 
-/// Asks for confirmation unless `yes` is set, lifts the freeze of the environment, and has its
-/// configured sources read. Returns whether they could be read.
+/// Asks for confirmation, lifts the freeze of the environment, and has its configured sources read.
+/// Returns whether they could be read.
 ///
 /// Fails if the operator declines, a request fails, or output cannot be written.
 pub(in crate::cli) async fn unfreeze(
     tree: TreeKind,
     environment: Environment,
-    yes: bool,
     session: &mut Session,
 ) -> Result<bool, CliError> {
     let query = EnvironmentQuery { tree, environment: environment.clone() };
-    if !yes {
-        session.confirm(&format!(
-            "{tree}/{environment} will follow its Git remotes and watched directories again, so \
-             the bad change returns unless it is fixed there."
-        ))?;
-    }
+    session.confirm(&format!(
+        "{tree}/{environment} will follow its Git remotes and watched directories again, so the \
+         bad change returns unless it is fixed there."
+    ))?;
 
     let before = fetch_log(&query, session).await?;
     let request = UnfreezeFilesRequest { tree, environment };

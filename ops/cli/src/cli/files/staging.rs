@@ -31,24 +31,23 @@ pub(super) async fn protect(
 }
 
 /// Ends the protection of an environment. If that promotes a revision, first shows what it changes,
-/// and asks for confirmation unless `yes` is set.
+/// and asks for confirmation.
 ///
 /// Fails if the operator declines, a request fails, or output cannot be written.
 pub(super) async fn unprotect(
     which: EnvironmentOptions,
-    yes: bool,
     session: &mut Session,
 ) -> Result<(), CliError> {
     session.client.set_consistent(true);
     let log = fetch_log(&which.query(), session).await?;
     if let Some(staged) = log.first().filter(|newest| newest.is_staged) {
-        review(&which, &log, staged, yes, session).await?;
+        review(&which, &log, staged, session).await?;
     }
 
     // A revision that is staged meanwhile must not become current unseen. With `--yes`, the request
     // depends only on the command line, so that `--request-id` can repeat it.
     let tree = which.tree();
-    let newest = log.first().filter(|_| !yes).map(|newest| newest.version);
+    let newest = log.first().filter(|_| !session.screen.assumes_yes()).map(|newest| newest.version);
     let request = ProtectRequest { tree, environment: which.environment, protected: false, newest };
     let response = session.client.send(ProtectFiles.body(&request)).await?;
     let ProtectRequest { environment, .. } = session.unwrap_response(response)?;
@@ -57,15 +56,14 @@ pub(super) async fn unprotect(
     Ok(session.screen.note(&note)?)
 }
 
-/// Shows what promoting the revision `name` changes, asks for confirmation unless `yes` is set, and
-/// promotes it. `name` defaults to the newest revision.
+/// Shows what promoting the revision `name` changes, asks for confirmation, and promotes it.
+/// `name` defaults to the newest revision.
 ///
 /// Fails if there is no such staged revision, the operator declines, a request fails, or output
 /// cannot be written.
 pub(super) async fn promote(
     which: EnvironmentOptions,
     name: Option<String>,
-    yes: bool,
     session: &mut Session,
 ) -> Result<(), CliError> {
     session.client.set_consistent(true);
@@ -80,11 +78,11 @@ pub(super) async fn promote(
     let selected = named.or(log.first());
     let mut promotable = log.iter().take_while(|revision| revision.is_staged);
     if let Some(staged) = promotable.find(|revision| Some(*revision) == selected) {
-        review(&which, &log, staged, yes, session).await?;
+        review(&which, &log, staged, session).await?;
     }
 
     // With `--yes`, the request depends only on the command line, as in `unprotect`.
-    let pinned = if yes { named } else { selected };
+    let pinned = if session.screen.assumes_yes() { named } else { selected };
     let version = pinned.map(|revision| revision.version);
     let request = PromoteRequest { tree, environment: which.environment.clone(), version };
     let response = session.client.send(PromoteFiles.body(&request)).await?;
@@ -93,18 +91,17 @@ pub(super) async fn promote(
 }
 
 /// Shows how `staged` differs from the current revision in `log`, and says that it becomes current.
-/// Asks for confirmation unless `yes` is set.
+/// Asks for confirmation.
 async fn review(
     which: &EnvironmentOptions,
     log: &[FileRevision],
     staged: &FileRevision,
-    yes: bool,
     session: &mut Session,
 ) -> Result<(), CliError> {
     // The changes go to stderr, because stdout carries the result.
     let from = current_of(log).map(|current| current.commit.to_string());
     let changes = fetch_diff(which.query(), from, staged.commit.to_string(), session).await?;
-    session.screen.note(FileDiffOutput(changes).nested().trim_end())?;
+    session.screen.note(FileDiffOutput(changes).text().trim_end())?;
 
     let consequence = sanitize(&format!(
         "This makes revision {} of {}/{} current for all minions. {} staged it at {}.",
@@ -112,9 +109,9 @@ async fn review(
         which.tree(),
         which.environment,
         staged.by,
-        staged.time
+        staged.time.to_the_second()
     ));
-    if yes {
+    if session.screen.assumes_yes() {
         session.screen.note(&consequence)?;
     } else {
         session.confirm(&consequence)?;

@@ -10,17 +10,17 @@ pub(crate) mod operation;
 mod orphans;
 mod pages;
 
+use super::ids::{IdKind, JobRef};
 use super::{CliError, EXIT_NO_MATCH, Session};
 use crate::output::style::sanitize;
 use apply::Confirm;
-use pages::{ListPage, ProviderPage};
 use saltern_api_types::ApiErrorCode;
 use saltern_client::ClientError;
 use saltern_model::cloud::operation::Apply;
 use saltern_model::cloud::{ENROL_WITHIN, Machine, MachineList, MachineRequest};
 use saltern_wire::cloud::{MachineSpec, parse_name};
 use saltern_wire::text::plural;
-use saltern_wire::{JobId, MinionId, duration};
+use saltern_wire::{MinionId, duration};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -80,9 +80,6 @@ pub enum MachineCommand {
     Destroy {
         #[command(flatten)]
         selection: Selection,
-        /// Do not ask for confirmation
-        #[arg(short, long)]
-        yes: bool,
     },
     /// Start machines that have been shut down
     #[command(after_help = "Example:\n  saltern machine start web-1")]
@@ -93,12 +90,12 @@ pub enum MachineCommand {
     /// Remove the orphans that `list` names
     ///
     /// After a restore from a backup, the cluster has no record of its newer machines. The command
-    /// therefore offers to adopt unrecorded machines first, and --yes alone never destroys them.
+    /// therefore offers to record such machines first, and --yes alone never destroys them.
     #[command(after_help = "Example:\n  saltern machine prune")]
     Prune(orphans::PruneArguments),
     /// Record machines that have this cluster's tag, but of which the cluster has no record
-    #[command(after_help = "Example:\n  saltern machine adopt --all")]
-    Adopt(orphans::AdoptArguments),
+    #[command(after_help = "Example:\n  saltern machine record --all")]
+    Record(orphans::RecordArguments),
     /// Remove machines from the cluster's records, without asking their providers
     ///
     /// Use this when a provider or its cloud minion is gone for good. Instances and keys stay.
@@ -106,9 +103,6 @@ pub enum MachineCommand {
     Forget {
         #[command(flatten)]
         names: Names,
-        /// Do not ask for confirmation
-        #[arg(short, long)]
-        yes: bool,
     },
     /// Show the progress of an operation until it ends, and then its result
     #[command(after_help = "Example:\n  saltern machine follow 20261123000630290107")]
@@ -123,8 +117,9 @@ pub enum MachineCommand {
 /// The argument that selects one operation.
 #[derive(Debug, clap::Args)]
 pub struct Id {
-    /// The id that the operation printed when it started
-    jid: JobId,
+    /// The id that the operation printed when it started, its last six or more digits, or `last`
+    #[arg(value_name = "ID")]
+    id: JobRef,
 }
 
 /// The arguments that name machines.
@@ -153,17 +148,14 @@ pub struct MapArguments {
 #[derive(Debug, clap::Args)]
 pub struct CreateOptions {
     /// Wait only until the providers have created the machines, and not until they have enrolled
-    #[arg(long, conflicts_with = "enrol_timeout")]
-    no_wait: bool,
+    #[arg(long = "async", conflicts_with = "enrol_timeout")]
+    is_async: bool,
     /// The time for which to wait for each machine to enrol [default: 15m]
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     enrol_timeout: Option<Duration>,
     /// Ask the providers for one machine at a time
     #[arg(long)]
     serial: bool,
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
 }
 
 /// The arguments that select existing machines. Exactly one of the fields is set.
@@ -196,12 +188,8 @@ impl MachineCommand {
 impl CreateOptions {
     fn request(&self, machines: Vec<MachineSpec>, island: Option<String>) -> Apply {
         let timeout = self.enrol_timeout.unwrap_or(ENROL_WITHIN);
-        let wait = if self.no_wait { Duration::ZERO } else { timeout };
+        let wait = if self.is_async { Duration::ZERO } else { timeout };
         Apply { serial: self.serial, ..apply::request(machines, island, wait) }
-    }
-
-    fn confirm(&self) -> Confirm {
-        if self.yes { Confirm::Never } else { Confirm::IfRisky }
     }
 }
 
@@ -247,6 +235,8 @@ fn check_profiles(specs: &[MachineSpec], machines: &[Machine]) -> Result<(), Cli
 /// Fails if the input is invalid, the operator declines, a request fails, or output cannot be
 /// written.
 pub async fn run(command: MachineCommand, session: &mut Session) -> Result<u8, CliError> {
+    let yes = session.screen.assumes_yes();
+    let to_confirm = if yes { Confirm::Never } else { Confirm::IfRisky };
     let report = match command {
         MachineCommand::Plan(MapArguments { path, island, hard }) => {
             let request = apply::request(map::read(&path)?, island, Duration::ZERO);
@@ -254,14 +244,14 @@ pub async fn run(command: MachineCommand, session: &mut Session) -> Result<u8, C
         }
         MachineCommand::Apply { map: MapArguments { path, island, hard }, options } => {
             let request = options.request(map::read(&path)?, island);
-            apply::apply(request, hard, options.confirm(), session).await?
+            apply::apply(request, hard, to_confirm, session).await?
         }
         MachineCommand::Create { profile, names: Names { names }, island, options } => {
             let request = options.request(map::of_profile(&profile, names), island);
             let is_hard = false;
-            apply::apply(request, is_hard, options.confirm(), session).await?
+            apply::apply(request, is_hard, to_confirm, session).await?
         }
-        MachineCommand::Destroy { selection, yes } => {
+        MachineCommand::Destroy { selection } => {
             let names = selection.resolve(session).await?;
             if names.is_empty() {
                 let message = "no machine matches; run `saltern machine list` to see the machines \
@@ -277,20 +267,24 @@ pub async fn run(command: MachineCommand, session: &mut Session) -> Result<u8, C
         MachineCommand::Stop(Names { names }) => {
             operation::run(MachineRequest::Stop(names), session).await?.into()
         }
-        MachineCommand::Forget { names: Names { names }, yes } => {
+        MachineCommand::Forget { names: Names { names } } => {
             if !yes {
                 confirm(&names, "forgotten, but not destroyed", session)?;
             }
             operation::run(MachineRequest::Forget(names), session).await?.into()
         }
-        MachineCommand::Follow(Id { jid }) => operation::follow(jid, session).await?.into(),
-        MachineCommand::Cancel(Id { jid }) => {
+        MachineCommand::Follow(Id { id }) => {
+            let jid = id.resolve(IdKind::MachineOperation, session).await?;
+            operation::follow(jid, session).await?.into()
+        }
+        MachineCommand::Cancel(Id { id }) => {
+            let jid = id.resolve(IdKind::MachineOperation, session).await?;
             operation::run(MachineRequest::Cancel(jid), session).await?.into()
         }
         MachineCommand::List { island, cached } => return list(island, cached, session).await,
         MachineCommand::Providers => return list_providers(session).await,
         MachineCommand::Prune(arguments) => return orphans::prune(arguments, session).await,
-        MachineCommand::Adopt(arguments) => return orphans::adopt(arguments, session).await,
+        MachineCommand::Record(arguments) => return orphans::record(arguments, session).await,
     };
     show_report(&report, session)
 }
@@ -355,9 +349,9 @@ async fn list(island: Option<String>, cached: bool, session: &mut Session) -> Re
 
     // A provider that could not be listed may have machines.
     if list.errors.is_empty() && list.orphans.is_empty() {
-        session.screen.show_list(&ListPage(&list), "No machines found.")?;
+        session.screen.show_list(&pages::machine_list(&list), "No machines found.")?;
     } else {
-        session.screen.show(&ListPage(&list))?;
+        session.screen.show(&pages::machine_list(&list))?;
     }
 
     for machine in &list.machines {
@@ -369,7 +363,7 @@ async fn list(island: Option<String>, cached: bool, session: &mut Session) -> Re
         session.screen.warn(&one_line(&orphan.to_string()))?;
     }
     if !list.orphans.is_empty() {
-        session.screen.note("To adopt or remove the orphans, run: saltern machine prune")?;
+        session.screen.note("To record or remove the orphans, run: saltern machine prune")?;
     }
     show_errors(&list.errors, session)
 }
@@ -386,7 +380,7 @@ fn suggest_cached(mut error: CliError) -> CliError {
 
 async fn list_providers(session: &mut Session) -> Result<u8, CliError> {
     let list = operation::query(session).await?;
-    session.screen.show(&ProviderPage(&list.providers))?;
+    session.screen.show(&pages::provider_list(&list.providers))?;
     if list.providers.is_empty() && list.errors.is_empty() {
         let hint = "No providers found. Define them in the pillar `cloud:providers` of a cloud \
                     minion.";

@@ -1,8 +1,8 @@
-//! `saltern machine prune` and `adopt`, which resolve the disagreements between the cluster and its
-//! providers.
+//! `saltern machine prune` and `record`, which resolve the disagreements between the cluster and
+//! its providers.
 //!
 //! An unrecorded machine may be in use, because a restored cluster does not know the machines that
-//! are newer than its backup. It is destroyed only if the operator has turned down its adoption.
+//! are newer than its backup. It is destroyed only if the operator has declined to record it.
 
 use super::{one_line, operation, show_errors, show_report};
 use crate::cli::{CliError, EXIT_NO_MATCH, Session};
@@ -17,22 +17,19 @@ pub struct PruneArguments {
     /// The names or instance ids of the orphans [default: all orphans]
     #[arg(value_name = "NAME")]
     names: Vec<String>,
-    /// Destroy machines of which the cluster has no record, instead of offering to adopt them
+    /// Destroy machines of which the cluster has no record, instead of offering to record them
     #[arg(long)]
     destroy_unrecorded: bool,
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
 }
 
-/// The arguments of `saltern machine adopt`.
+/// The arguments of `saltern machine record`.
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
-pub struct AdoptArguments {
+pub struct RecordArguments {
     /// The names or instance ids of the unrecorded machines
     #[arg(value_name = "NAME")]
     names: Vec<String>,
-    /// Adopt all unrecorded machines
+    /// Record all unrecorded machines
     #[arg(long)]
     all: bool,
 }
@@ -46,13 +43,13 @@ pub async fn prune(arguments: PruneArguments, session: &mut Session) -> Result<u
     let unrecorded: Vec<Orphan> =
         orphans.iter().filter(|each| is_unrecorded(each)).cloned().collect();
     if !unrecorded.is_empty() && !arguments.destroy_unrecorded {
-        if arguments.yes || !std::io::stdin().is_terminal() {
-            let remedy = "keep it with `saltern machine adopt`, or pass --destroy-unrecorded";
+        if session.screen.assumes_yes() || !std::io::stdin().is_terminal() {
+            let remedy = "keep it with `saltern machine record`, or pass --destroy-unrecorded";
             let errors: Vec<String> =
                 unrecorded.iter().map(|orphan| format!("{orphan}; {remedy}")).collect();
             code = show_errors(&errors, session)?;
             orphans.retain(|orphan| !is_unrecorded(orphan));
-        } else if offer_adoption(&unrecorded, session)? {
+        } else if offer_to_record(&unrecorded, session)? {
             code = code.max(change(MachineRequest::Adopt(ids(&unrecorded)), session).await?);
             if orphans.len() > unrecorded.len() {
                 session.screen.note("To remove the other orphans, run the command again.")?;
@@ -65,7 +62,7 @@ pub async fn prune(arguments: PruneArguments, session: &mut Session) -> Result<u
     }
 
     let ids = ids(&orphans);
-    if !arguments.yes {
+    if !session.screen.assumes_yes() {
         for orphan in &orphans {
             session.screen.note(&one_line(&format!("  {orphan}: {}", consequence(orphan.kind))))?;
         }
@@ -74,10 +71,10 @@ pub async fn prune(arguments: PruneArguments, session: &mut Session) -> Result<u
     Ok(code.max(change(MachineRequest::Prune(ids), session).await?))
 }
 
-/// Runs `saltern machine adopt`, and returns the exit code.
+/// Runs `saltern machine record`, and returns the exit code.
 ///
 /// Fails if a request fails, or output cannot be written.
-pub async fn adopt(arguments: AdoptArguments, session: &mut Session) -> Result<u8, CliError> {
+pub async fn record(arguments: RecordArguments, session: &mut Session) -> Result<u8, CliError> {
     let (orphans, code) =
         find(&arguments.names, "unrecorded machine", is_unrecorded, session).await?;
     if orphans.is_empty() {
@@ -116,13 +113,13 @@ async fn find(
     Ok((orphans, code))
 }
 
-/// Returns whether the operator wants to adopt the `unrecorded` machines.
-fn offer_adoption(unrecorded: &[Orphan], session: &mut Session) -> Result<bool, CliError> {
+/// Returns whether the operator wants to record the `unrecorded` machines.
+fn offer_to_record(unrecorded: &[Orphan], session: &mut Session) -> Result<bool, CliError> {
     for orphan in unrecorded {
         session.screen.note(&one_line(&format!("  {orphan}")))?;
     }
     let count = plural(unrecorded.len(), "machine");
-    match session.confirm(&format!("{count} may still be in use, and will be adopted.")) {
+    match session.confirm(&format!("{count} may still be in use, and will be recorded.")) {
         Ok(()) => Ok(true),
         Err(CliError::Declined) => Ok(false),
         Err(error) => Err(error),

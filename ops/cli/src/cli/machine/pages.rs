@@ -1,7 +1,7 @@
 //! The output of `saltern machine`, without any I/O.
 
 use crate::output::table::Table;
-use crate::output::{Printable, document};
+use crate::output::{List, Printable, document};
 use saltern_model::cloud::operation::{MachineTask, TaskStatus};
 use saltern_model::cloud::{MachineList, MachineRequest, Operation, ProviderStatus};
 use saltern_wire::cloud::Instance;
@@ -23,12 +23,6 @@ pub struct Report {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub removal: Option<Operation>,
 }
-
-/// The cluster's machines.
-pub struct ListPage<'a>(pub &'a MachineList);
-
-/// The providers and their profiles.
-pub struct ProviderPage<'a>(pub &'a [ProviderStatus]);
 
 impl From<Operation> for Report {
     fn from(operation: Operation) -> Self {
@@ -77,7 +71,7 @@ impl Printable for Report {
         document(self)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         if let MachineRequest::Cancel(jid) = self.operation.request
             && !self.operation.has_failed()
         {
@@ -123,75 +117,52 @@ impl Printable for Report {
     }
 }
 
-impl Printable for ListPage<'_> {
-    fn document(&self) -> Value {
-        document(self.0)
+/// Builds the list of the cluster's machines. Its document also has the providers and the orphans.
+pub fn machine_list(list: &MachineList) -> List {
+    let mut table = Table::new(&[
+        "NAME",
+        "ISLAND",
+        "PROFILE",
+        "PROVIDER",
+        "PHASE",
+        "STATE",
+        "INSTANCE",
+        "ADDRESSES",
+    ]);
+    for machine in &list.machines {
+        let is_unlisted = (list.providers.iter())
+            .any(|status| status.provider == machine.provider && status.error.is_some());
+        let states = machine.instances.iter().map(|instance| &instance.state);
+        let cells = [
+            machine.name.to_string(),
+            machine.island.clone().unwrap_or_default(),
+            machine.profile.clone(),
+            machine.provider.name.clone(),
+            machine.phase.name().to_owned(),
+            if is_unlisted { "unknown".into() } else { join(states) },
+            join(machine.instances.iter().map(|instance| &instance.id)),
+            addresses(&machine.instances),
+        ];
+        table.row_with_verdict(cells, machine.error.is_some());
     }
-
-    fn lines(&self) -> Vec<Value> {
-        self.0.machines.iter().map(document).collect()
-    }
-
-    fn nested(&self) -> String {
-        if self.0.machines.is_empty() { String::new() } else { self.table().text() }
-    }
-
-    fn table(&self) -> Table {
-        let mut table = Table::new(&[
-            "NAME",
-            "ISLAND",
-            "PROFILE",
-            "PROVIDER",
-            "PHASE",
-            "STATE",
-            "INSTANCE",
-            "ADDRESSES",
-        ]);
-        for machine in &self.0.machines {
-            let has_failed = (self.0.providers.iter())
-                .any(|status| status.provider == machine.provider && status.error.is_some());
-            let states = machine.instances.iter().map(|instance| &instance.state);
-            table.row([
-                machine.name.to_string(),
-                machine.island.clone().unwrap_or_default(),
-                machine.profile.clone(),
-                machine.provider.name.clone(),
-                machine.phase.name().to_owned(),
-                if has_failed { "unknown".into() } else { join(states) },
-                join(machine.instances.iter().map(|instance| &instance.id)),
-                addresses(&machine.instances),
-            ]);
-        }
-        table
-    }
+    List::new(&list.machines, table).within(list)
 }
 
-impl Printable for ProviderPage<'_> {
-    fn document(&self) -> Value {
-        document(&self.0)
+/// Builds the list of the providers and their profiles.
+pub fn provider_list(providers: &[ProviderStatus]) -> List {
+    let mut table = Table::new(&["PROVIDER", "DRIVER", "MINION", "STATUS", "PROFILES"]);
+    for status in providers {
+        let has_failed = status.error.is_some();
+        let cells = [
+            status.provider.name.clone(),
+            status.provider.driver.clone(),
+            status.provider.target.to_string(),
+            if has_failed { "failed" } else { "ok" }.to_owned(),
+            join(status.profiles.iter()),
+        ];
+        table.row_with_verdict(cells, has_failed);
     }
-
-    fn lines(&self) -> Vec<Value> {
-        self.0.iter().map(document).collect()
-    }
-
-    fn nested(&self) -> String {
-        if self.0.is_empty() { String::new() } else { self.table().text() }
-    }
-
-    fn table(&self) -> Table {
-        let mut table = Table::new(&["PROVIDER", "DRIVER", "MINION", "STATUS", "PROFILES"]);
-        for status in self.0 {
-            table.row([
-                status.provider.name.clone(),
-                status.provider.driver.clone(),
-                status.provider.target.to_string(),
-                if status.error.is_none() { "ok" } else { "failed" }.to_owned(),
-                join(status.profiles.iter()),
-            ]);
-        }
-        table
-    }
+    List::new(providers, table)
 }
 
 /// Returns the words for a task of `request` that has `status`, such as "created".
@@ -211,7 +182,7 @@ pub fn result_word(request: &MachineRequest, status: TaskStatus) -> &'static str
             MachineRequest::Stop(_) => "stopped",
             MachineRequest::Query => "listed",
             MachineRequest::Prune(_) => "pruned",
-            MachineRequest::Adopt(_) => "adopted",
+            MachineRequest::Adopt(_) => "recorded",
             MachineRequest::Forget(_) => "forgotten",
             MachineRequest::Cancel(_) => "cancelled",
         },

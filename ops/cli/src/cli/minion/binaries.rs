@@ -2,9 +2,8 @@
 
 use crate::cli::files::push::is_retryable;
 use crate::cli::{CliError, Session};
-use crate::output::style::{self, sanitize};
+use crate::output::List;
 use crate::output::table::Table;
-use crate::output::{Printable, document};
 use saltern_api_types::endpoints::{
     Endpoint, ListBinaries, RemoveBinary, ShowCaller, UploadBinary,
 };
@@ -14,7 +13,6 @@ use saltern_client::ClientError;
 use saltern_model::access::Role;
 use saltern_model::audit::truncate_audit_text;
 use saltern_model::binary::BinaryView;
-use saltern_wire::Value;
 use saltern_wire::binary::{
     Architecture, BINARY_BYTES_MAX, BinaryError, BinaryId, ELF_HEADER_BYTES,
 };
@@ -24,7 +22,10 @@ use std::path::{Path, PathBuf};
 
 /// The subcommands of `saltern minion binaries`.
 #[derive(Debug, clap::Subcommand)]
-pub enum BinariesAction {
+pub enum BinariesCommand {
+    /// List the minion binaries on the masters, newest first
+    #[command(after_help = "Example:\n  saltern minion binaries list")]
+    List,
     /// Upload a minion binary without upgrading any minion
     ///
     /// Only admins can upload. The masters keep the newest eight binaries.
@@ -45,9 +46,6 @@ pub enum BinariesAction {
     Remove {
         /// The SHA-256 of the binary
         sha256: BinaryId,
-        /// Do not ask for confirmation
-        #[arg(short, long)]
-        yes: bool,
     },
 }
 
@@ -60,35 +58,27 @@ pub(super) struct LocalBinary {
     description: String,
 }
 
-/// The minion binaries to print.
-struct Binaries(Vec<BinaryView>);
-
-/// Runs `saltern minion binaries` with a subcommand, or lists the binaries if there is none.
+/// Runs a subcommand of `saltern minion binaries`.
 ///
 /// Fails if a file cannot be a minion binary, the operator declines a removal, a request fails, or
 /// output cannot be written.
-pub(super) async fn run(
-    action: Option<BinariesAction>,
-    session: &mut Session,
-) -> Result<(), CliError> {
-    match action {
-        None => {
-            let binaries = Binaries(list(session).await?);
+pub(super) async fn run(command: BinariesCommand, session: &mut Session) -> Result<(), CliError> {
+    match command {
+        BinariesCommand::List => {
+            let binaries = list(session).await?;
             let if_empty = "No minion binaries found. `saltern minion upgrade` uploads one.";
-            session.screen.show_list(&binaries, if_empty)?;
+            session.screen.show_list(&output(&binaries), if_empty)?;
         }
-        Some(BinariesAction::Upload { file, message }) => {
+        BinariesCommand::Upload { file, message } => {
             let binary = LocalBinary::read(&file, message)?;
             binary.upload(session).await?;
 
             let mut binaries = list(session).await?;
             binaries.retain(|view| view.binary.sha256 == binary.id);
-            session.screen.show(&Binaries(binaries))?;
+            session.screen.show(&output(&binaries))?;
         }
-        Some(BinariesAction::Remove { sha256, yes }) => {
-            if !yes {
-                session.confirm(&format!("This removes the minion binary {}.", sha256.short()))?;
-            }
+        BinariesCommand::Remove { sha256 } => {
+            session.confirm(&format!("This removes the minion binary {}.", sha256.short()))?;
             let response = session.client.send(RemoveBinary { sha256 }).await?;
             let removed: BinaryId = session.unwrap_response(response)?;
             session.screen.note(&format!("Removed minion binary {}.", removed.short()))?;
@@ -151,7 +141,7 @@ impl LocalBinary {
         if caller.grant.role != Role::Admin {
             let message = format!(
                 "{} is not allowed to upload minion binary {}; ask an admin to upload it, or \
-                 choose one from `saltern minion binaries`",
+                 choose one from `saltern minion binaries list`",
                 caller.name,
                 self.id.short()
             );
@@ -179,50 +169,21 @@ fn input_error(path: &Path, cause: &dyn std::error::Error) -> CliError {
     CliError::Input { path: path.into(), cause: cause.to_string() }
 }
 
-impl Printable for Binaries {
-    fn document(&self) -> Value {
-        document(&self.0)
+/// Returns the list that shows `binaries`.
+fn output(binaries: &[BinaryView]) -> List {
+    let mut table =
+        Table::new(&["SHA-256", "ARCHITECTURE", "DESCRIPTION", "BY", "UPLOADED", "MASTERS"]);
+    for BinaryView { binary, masters } in binaries {
+        table.row([
+            binary.sha256.to_string(),
+            binary.architecture.to_string(),
+            binary.description.clone(),
+            binary.by.clone(),
+            binary.uploaded.to_the_second(),
+            if masters.is_empty() { "no reachable master".to_owned() } else { masters.join(",") },
+        ]);
     }
-
-    fn lines(&self) -> Vec<Value> {
-        self.0.iter().map(document).collect()
-    }
-
-    fn nested(&self) -> String {
-        let mut out = String::new();
-        for BinaryView { binary, masters } in &self.0 {
-            let copies = if masters.is_empty() {
-                style::paint(style::BAD, "on no reachable master")
-            } else {
-                format!("on {}", masters.join(", "))
-            };
-            out += &format!(
-                "{}:\n    {} ({})\n    uploaded by {} at {}, {copies}\n",
-                style::paint(style::TEXT, binary.sha256.as_str()),
-                sanitize(&binary.description),
-                binary.architecture,
-                sanitize(&binary.by),
-                binary.uploaded
-            );
-        }
-        out
-    }
-
-    fn table(&self) -> Table {
-        let mut table =
-            Table::new(&["SHA-256", "ARCHITECTURE", "DESCRIPTION", "BY", "UPLOADED", "MASTERS"]);
-        for BinaryView { binary, masters } in &self.0 {
-            table.row([
-                binary.sha256.to_string(),
-                binary.architecture.to_string(),
-                binary.description.clone(),
-                binary.by.clone(),
-                binary.uploaded.to_string(),
-                masters.join(","),
-            ]);
-        }
-        table
-    }
+    List::new(binaries, table)
 }
 
 #[cfg(test)]

@@ -47,7 +47,7 @@ impl Printable for LabelsOutput {
         document(&self.labels)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         nested::entry(self.id.as_str(), &self.document(), nested::SALT)
     }
 

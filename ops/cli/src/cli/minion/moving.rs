@@ -1,22 +1,21 @@
-//! `saltern minion move MINION… [--to MASTER]`: moves minions to another master without
+//! `saltern minion move TARGET [--to MASTER]`: moves minions to another master without
 //! interrupting their service.
 //!
 //! The command selects the minions from the minion list and handles them in chunks. For each chunk
 //! it requests the move, then polls until all minions have arrived or the time is up.
 
-use super::{CliError, Session};
+use super::{CliError, Session, groups, no_match};
 use crate::cli::lookup;
 use crate::output::style::{self, BAD};
-use crate::output::table::Table;
-use crate::output::{Printable, document};
+use crate::output::table::{ROWS_MAX, Table};
+use crate::output::{Printable, document, names};
+use saltern_api_types::MinionList;
 use saltern_api_types::endpoints::{Endpoint, ListMinions, MoveMinions};
 use saltern_api_types::moves::{
     MOVE_WITHIN_MS, MOVES_MAX, MoveRequest, MoveResponse, UnmovedMinion,
 };
-use saltern_api_types::{ApiError, ApiErrorCode, MinionList, MinionView};
-use saltern_client::ClientError;
-use saltern_wire::target::glob::Glob;
-use saltern_wire::target::{Target, TargetKind};
+use saltern_api_types::query::MinionQuery;
+use saltern_wire::target::Target;
 use saltern_wire::{MinionId, Value};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -30,38 +29,32 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// longest move, plus the time for the masters to inform each other.
 const POLL_DURATION: Duration = Duration::from_millis(MOVE_WITHIN_MS + 2_000);
 
-/// Moves the minions that match `patterns` (ids or globs) to the master `to`, or each to a master
-/// of its own choice, and prints a report.
+/// Moves the minions that match `target` to the master `to`, or each to a master of its own choice,
+/// and prints a report.
 ///
-/// Returns the exit code 1 if a minion could not be moved, `EXIT_MISSING` if a given id is not an
-/// accepted minion, and otherwise 0.
+/// Returns the exit code 1 if a minion could not be moved, `EXIT_MISSING` if a listed id is not an
+/// accepted minion, and otherwise 0. Fails with `NoMatch` if the target matches no minion.
 pub(super) async fn run(
-    patterns: &[String],
+    target: Target,
     to: Option<String>,
     session: &mut Session,
 ) -> Result<u8, CliError> {
-    let response = session.client.send(ListMinions).await?;
+    let query = MinionQuery::of(target.clone());
+    let response = session.client.send(ListMinions.query(&query)).await?;
     let list: MinionList = session.unwrap_response(response)?;
-    let ids: Vec<&str> = patterns
-        .iter()
-        .map(String::as_str)
-        .filter(|pattern| MinionId::new(*pattern).is_ok())
-        .collect();
-    let named = Target::new(TargetKind::List, ids.join(","));
+    if list.minions.is_empty() {
+        return Err(no_match(format!(
+            "no accepted minion matches {:?}, so no minions were moved; check the target with \
+             `saltern minion list`",
+            target.expression
+        )));
+    }
 
-    // Set aside the ids of unknown minions, to be reported at the end. If there are only globs,
-    // skip the lookup, because an empty list target is an error.
-    let unmatched = if ids.is_empty() {
-        Vec::new()
-    } else {
-        lookup::find_unmatched_ids(&named, session).await?
-    };
-    let mut known = patterns.to_vec();
-    known.retain(|pattern| !unmatched.iter().any(|missing| missing.minion.as_str() == pattern));
+    // The ids of unknown minions are reported at the end.
+    let unmatched = lookup::find_unmatched_ids(&target, session).await?;
 
-    let chosen = select_minions(&list.minions, if known.is_empty() { patterns } else { &known })?;
     let mut report = MoveReport::default();
-    for chunk in chosen.chunks(MOVES_MAX) {
+    for chunk in list.minions.chunks(MOVES_MAX) {
         let from: BTreeMap<MinionId, String> = chunk
             .iter()
             .map(|view| (view.id.clone(), view.master.clone().unwrap_or_default()))
@@ -89,30 +82,6 @@ pub(super) async fn run(
     session.screen.show(&report)?;
     let code = lookup::report_unmatched(&unmatched, session)?;
     Ok(if report.stayed.is_empty() { code } else { 1 })
-}
-
-/// Returns the minions that match any of `patterns`. Fails with `NoMatch` if some pattern matches
-/// no minion, so that a typo moves nothing.
-fn select_minions<'a>(
-    minions: &'a [MinionView],
-    patterns: &[String],
-) -> Result<Vec<&'a MinionView>, CliError> {
-    let globs: Vec<Glob> = patterns.iter().map(|pattern| Glob::new(pattern)).collect();
-    for (glob, pattern) in globs.iter().zip(patterns) {
-        if !minions.iter().any(|view| glob.matches(view.id.as_str())) {
-            let message = format!(
-                "no accepted minion matches {pattern:?}, so no minions were moved; check the ids \
-                 with `saltern minion list`"
-            );
-            let failure = ApiError::new(ApiErrorCode::NoMatch, message);
-            return Err(CliError::Client(ClientError::Refused { failure }));
-        }
-    }
-
-    Ok(minions
-        .iter()
-        .filter(|view| globs.iter().any(|glob| glob.matches(view.id.as_str())))
-        .collect())
 }
 
 /// Returns the report entry for a minion that was told to move to another master but did not arrive
@@ -186,14 +155,9 @@ impl MoveReport {
         }
         out
     }
-}
 
-impl Printable for MoveReport {
-    fn document(&self) -> Value {
-        document(self)
-    }
-
-    fn nested(&self) -> String {
+    /// Returns the summary, followed by the number of minions that went each way.
+    fn routes_text(&self) -> String {
         let mut counts_by_route: BTreeMap<&Move, usize> = BTreeMap::new();
         for route in self.moved.values() {
             *counts_by_route.entry(route).or_default() += 1;
@@ -203,11 +167,34 @@ impl Printable for MoveReport {
         for (Move { from, to }, count) in counts_by_route {
             out += &format!("    {from} -> {to}: {count}\n");
         }
+        out
+    }
+}
 
+impl Printable for MoveReport {
+    fn document(&self) -> Value {
+        document(self)
+    }
+
+    fn text(&self) -> String {
+        let mut out = self.routes_text();
         for UnmovedMinion { minion, reason } in &self.stayed {
             out += &format!("    {}: {reason}\n", style::paint(BAD, minion.as_str()));
         }
         out
+    }
+
+    fn short_text(&self) -> Option<String> {
+        if self.stayed.len() <= ROWS_MAX {
+            return None;
+        }
+
+        let stayed = self.stayed.iter().map(|one| (((), one.reason.clone()), one.minion.clone()));
+        let mut out = self.routes_text();
+        for (((), reason), minions) in groups::by_reason(stayed) {
+            out += &format!("    {}: {reason}\n", style::paint(BAD, &names::fold(&minions)));
+        }
+        Some(out)
     }
 
     fn table(&self) -> Table {
@@ -238,61 +225,24 @@ impl Printable for MoveReport {
 mod tests {
     use super::*;
     use crate::output::{Format, text};
-    use saltern_api_types::Presence;
-    use saltern_wire::Ordinal;
 
     fn id(name: &str) -> MinionId {
         MinionId::new(name).expect("an id")
     }
 
-    fn view(name: &str) -> MinionView {
-        MinionView {
-            id: id(name),
-            ordinal: Ordinal(1),
-            presence: Presence::Connected,
-            master: Some("m1".into()),
-            since: None,
-            version: None,
-            round_trip_us: None,
-            last_job: None,
-            last_good: None,
-            grains: None,
-            coverage: None,
-            conditions: Vec::new(),
-            cloned: None,
-            freezes: Vec::new(),
-            storage_error: None,
-            fanout_error: None,
-            transport: None,
-            problems: saltern_wire::agent::MinionProblems::default(),
-            events_throttled: None,
-            congestion_refusal: None,
-            kind: Default::default(),
-            stock: None,
-            masters: Vec::new(),
-        }
-    }
-
     #[test]
-    fn patterns_select_minions_and_an_unmatched_pattern_fails() {
-        let minions = ["db-1", "web-1", "web-2"].map(view);
-        let chosen = |patterns: &[&str]| {
-            let patterns: Vec<String> =
-                patterns.iter().map(|pattern| (*pattern).to_owned()).collect();
-            select_minions(&minions, &patterns)
-                .map(|chosen| chosen.iter().map(|view| view.id.to_string()).collect::<Vec<_>>())
+    fn a_terminal_gets_one_line_for_many_minions_that_stayed_for_one_reason() {
+        let offline = |number| UnmovedMinion {
+            minion: id(&format!("web-{number}")),
+            reason: "it is not connected".into(),
         };
-        assert_eq!(chosen(&["web-*", "web-1"]).expect("two"), ["web-1", "web-2"], "each once");
+        let stayed = (1..=800_u32).map(offline).collect();
 
-        let error = chosen(&["web-*", "mail-*"]).expect_err("no mail server");
-        assert_eq!(error.exit_code(), super::super::super::EXIT_NO_MATCH);
-        let message = error.to_string();
-        assert!(
-            message.contains("\"mail-*\"")
-                && message.contains("no minions were moved")
-                && message.contains("minion list"),
-            "{message}"
-        );
+        let text = MoveReport { stayed, ..MoveReport::default() }.short_text().expect("a text");
+
+        let expected = "moved 0 of 800 minions, 800 could not be moved\n    \
+                        web-[1-800]: it is not connected\n";
+        assert_eq!(style::strip_colors(&text), expected);
     }
 
     #[test]
@@ -312,7 +262,7 @@ mod tests {
         let pending =
             report.record(MoveResponse { moved, asked: vec![id("e")], stayed: Vec::new() }, &from);
         report.stayed.extend(pending.into_iter().map(|minion| timed_out(minion, &from)));
-        let output = style::strip_colors(&text(&report, Format::Nested));
+        let output = style::strip_colors(&text(&report, Format::Text));
         assert!(
             output.starts_with(
                 "moved 2 of 5 minions, 1 was already on that master, 2 could not be moved\n    \

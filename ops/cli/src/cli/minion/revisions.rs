@@ -1,13 +1,14 @@
-//! `saltern minion revisions`: shows the last good revisions of hosts, and the hosts that lack one.
+//! `saltern minion revisions`: shows the last good revisions of minions, and those that lack one.
 
+use super::{groups, no_match};
 use crate::cli::target::TargetOptions;
 use crate::cli::{CliError, Session};
-use crate::output::table::Table;
-use crate::output::{Printable, document};
-use saltern_api_types::endpoints::{Endpoint, ListHostRevisions};
-use saltern_api_types::query::HostRevisionsQuery;
+use crate::output::table::{ROWS_MAX, Table};
+use crate::output::{Printable, document, names, style};
+use saltern_api_types::endpoints::{Endpoint, ListMinionRevisions};
+use saltern_api_types::query::MinionRevisionsQuery;
 use saltern_api_types::revisions::{
-    CURRENT_REVISION, HostRevisions, HostRevisionsPage, NOT_RECORDED, summarize_names,
+    CURRENT_REVISION, MinionRevisions, MinionRevisionsPage, NOT_RECORDED, summarize_names,
 };
 use saltern_wire::Value;
 use saltern_wire::files::{Environment, TreeKind};
@@ -16,15 +17,15 @@ use saltern_wire::text::plural;
 /// The arguments of `saltern minion revisions`.
 #[derive(Debug, clap::Args)]
 pub struct RevisionsArgs {
-    /// The hosts to list
+    /// The minions to list
     #[arg(value_name = "TARGET", default_value = "*")]
     target: String,
     /// Consider only this SLS. Repeat the option, or separate several names by commas
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     sls: Vec<String>,
-    /// List only the hosts that do not have this revision, and exit with 1 if there are any. Give
-    /// its number in `saltern files log`, or a prefix of its id. Without a value, it is the current
-    /// revision
+    /// List only the minions that do not have this revision, and exit with 1 if there are any.
+    /// Give its number in `saltern files log`, or a prefix of its id. Without a value, it is the
+    /// current revision
     #[arg(
         long,
         value_name = "REVISION",
@@ -33,7 +34,7 @@ pub struct RevisionsArgs {
     )]
     lacking: Option<String>,
     /// The environment of the state tree that the revision belongs to [default: base]
-    #[arg(long = "env", alias = "saltenv", value_name = "NAME", requires = "lacking")]
+    #[arg(long = "env", value_name = "NAME", requires = "lacking")]
     environment: Option<Environment>,
     /// Look for a revision of this environment of the pillar instead, such as `base`
     #[arg(long, value_name = "NAME", requires = "lacking", conflicts_with = "environment")]
@@ -44,30 +45,32 @@ pub struct RevisionsArgs {
 
 /// The output of `minion revisions`.
 struct RevisionsOutput {
-    hosts: Vec<HostRevisions>,
-    /// The line that counts the hosts which lack the revision, if the command asks for those.
+    minions: Vec<MinionRevisions>,
+    /// The line that counts the minions which lack the revision, if the command asks for those.
     lacking: Option<String>,
 }
 
-/// Prints the revisions of the hosts that `args` select. Returns the exit code 1 if a host lacks
-/// the revision of `--lacking`, and otherwise 0.
+/// Prints the revisions of the minions that `args` select. Returns the exit code 1 if a minion
+/// lacks the revision of `--lacking`, and otherwise 0.
 ///
-/// Fails if the arguments are invalid, a request fails, or the output cannot be written.
+/// Fails with `NoMatch` if the target matches no minion. Also fails if the arguments are invalid, a
+/// request fails, or the output cannot be written.
 pub(super) async fn run(args: RevisionsArgs, session: &mut Session) -> Result<u8, CliError> {
+    let is_narrowed = args.target != "*";
     let target = args.target_options.target(args.target)?;
-    let mut query = HostRevisionsQuery {
+    let mut query = MinionRevisionsQuery {
         sls: Some(args.sls.join(",")),
         lacking: args.lacking,
         tree: if args.pillarenv.is_some() { TreeKind::Pillar } else { TreeKind::Files },
         environment: args.pillarenv.or(args.environment).unwrap_or_default(),
-        ..HostRevisionsQuery::of(target)
+        ..MinionRevisionsQuery::of(target)
     };
 
-    let mut hosts = Vec::new();
+    let mut minions = Vec::new();
     let (targeted, lacked) = loop {
-        let response = session.client.send(ListHostRevisions.query(&query)).await?;
-        let page: HostRevisionsPage = session.unwrap_response(response)?;
-        hosts.extend(page.hosts);
+        let response = session.client.send(ListMinionRevisions.query(&query)).await?;
+        let page: MinionRevisionsPage = session.unwrap_response(response)?;
+        minions.extend(page.minions);
         if page.next.is_none() {
             break (page.targeted, page.lacking);
         }
@@ -77,10 +80,9 @@ pub(super) async fn run(args: RevisionsArgs, session: &mut Session) -> Result<u8
         query.after = page.next;
     };
 
-    // A mistyped target must not read as "every host has the fix".
-    if lacked.is_some() && targeted == 0 {
-        let message = "no host matches the target; run `saltern minion list` to see the minions";
-        return Err(CliError::Usage(message.into()));
+    // A mistyped target must not read as "every minion has the fix".
+    if targeted == 0 && (is_narrowed || lacked.is_some()) {
+        return Err(no_match("no minion matches the target; see `saltern minion list`"));
     }
 
     let lacking = lacked.map(|lacked| {
@@ -89,16 +91,16 @@ pub(super) async fn run(args: RevisionsArgs, session: &mut Session) -> Result<u8
             lacked.commit.short(),
             query.tree,
             query.environment,
-            hosts.len(),
-            plural(targeted, "host")
+            minions.len(),
+            plural(targeted, "minion")
         )
     });
-    let is_lacking = lacking.is_some() && !hosts.is_empty();
-    let output = RevisionsOutput { hosts, lacking };
+    let is_lacking = lacking.is_some() && !minions.is_empty();
+    let output = RevisionsOutput { minions, lacking };
     if output.lacking.is_some() {
         session.screen.show(&output)?;
     } else {
-        session.screen.show_list(&output, "No hosts match.")?;
+        session.screen.show_list(&output, "No minion is accepted yet.")?;
     }
     Ok(u8::from(is_lacking))
 }
@@ -107,7 +109,7 @@ impl RevisionsOutput {
     /// Returns a table with one row for each last good run.
     fn table_of_runs(&self) -> Table {
         let mut table = Table::new(&["MINION", "SLS", "STATES", "PILLAR", "JOB"]);
-        for HostRevisions { id, runs, .. } in &self.hosts {
+        for MinionRevisions { id, runs, .. } in &self.minions {
             if runs.is_empty() {
                 let none = String::new;
                 table.row([id.to_string(), none(), NOT_RECORDED.into(), none(), none()]);
@@ -126,38 +128,82 @@ impl RevisionsOutput {
         table
     }
 
-    /// Returns a table with one row for each host that lacks the revision.
-    fn table_of_lacking_hosts(&self, summary: &str) -> Table {
+    /// Returns a table with one row for all the minions that have the same SLS at the same
+    /// revisions.
+    fn table_of_groups(&self) -> Table {
+        let mut runs = Vec::new();
+        for minion in &self.minions {
+            if minion.runs.is_empty() {
+                let cells = [String::new(), NOT_RECORDED.to_owned(), String::new()];
+                runs.push((cells, minion.id.clone()));
+            }
+            for run in &minion.runs {
+                let cells = [run.sls_text(), run.files_text(), run.pillar_text()];
+                runs.push((cells, minion.id.clone()));
+            }
+        }
+
+        let mut table = Table::new(&["COUNT", "SLS", "STATES", "PILLAR", "MINIONS"]);
+        for ([sls, files, pillar], minions) in groups::by_key(runs) {
+            table.row([minions.len().to_string(), sls, files, pillar, names::abridge(&minions)]);
+        }
+        table
+    }
+
+    /// Returns a table with one row for each minion that lacks the revision.
+    fn table_of_lacking_minions(&self, summary: &str) -> Table {
         let mut table = Table::new(&["MINION", "BEHIND"]);
-        for HostRevisions { id, runs, behind } in &self.hosts {
-            let behind = if runs.is_empty() || behind.is_empty() {
-                NOT_RECORDED.to_owned()
-            } else {
-                summarize_names(&Vec::from_iter(behind.iter().cloned()))
-            };
-            table.row([id.to_string(), behind]);
+        for minion in &self.minions {
+            table.row([minion.id.to_string(), behind_text(minion)]);
         }
         table.note(summary);
         table
     }
+
+    /// Names all minions that lack the revision, with one line for those with the same SLS behind.
+    fn text_of_lacking_groups(&self, summary: &str) -> String {
+        let items = self.minions.iter().map(|one| (((), behind_text(one)), one.id.clone()));
+        let mut out = String::new();
+        for (((), behind), minions) in groups::by_reason(items) {
+            out += &format!("{}: {}\n", names::fold(&minions), style::sanitize(&behind));
+        }
+        out + summary + "\n"
+    }
+}
+
+/// Names the SLS for which `minion` lacks the revision.
+fn behind_text(minion: &MinionRevisions) -> String {
+    if minion.runs.is_empty() || minion.behind.is_empty() {
+        return NOT_RECORDED.to_owned();
+    }
+    summarize_names(&Vec::from_iter(minion.behind.iter().cloned()))
 }
 
 impl Printable for RevisionsOutput {
     fn document(&self) -> Value {
-        document(&self.hosts)
+        document(&self.minions)
     }
 
     fn lines(&self) -> Vec<Value> {
-        self.hosts.iter().map(document).collect()
+        self.minions.iter().map(document).collect()
     }
 
-    fn nested(&self) -> String {
-        self.table().text()
+    fn short_text(&self) -> Option<String> {
+        if let Some(summary) = &self.lacking {
+            return (self.minions.len() > ROWS_MAX).then(|| self.text_of_lacking_groups(summary));
+        }
+
+        let rows: usize = self.minions.iter().map(|minion| minion.runs.len().max(1)).sum();
+        if rows <= ROWS_MAX {
+            return None;
+        }
+        let table = self.table_of_groups();
+        Some(table.shortened(ROWS_MAX).unwrap_or(table).text())
     }
 
     fn table(&self) -> Table {
         match &self.lacking {
-            Some(summary) => self.table_of_lacking_hosts(summary),
+            Some(summary) => self.table_of_lacking_minions(summary),
             None => self.table_of_runs(),
         }
     }
@@ -169,7 +215,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn each_run_has_a_row_and_a_host_without_one_is_not_recorded() {
+    fn each_run_has_a_row_and_a_minion_without_one_is_not_recorded() {
         let revision =
             |digit: &str, status: &str| json!({"commit": digit.repeat(40), "status": status});
         let run = json!({
@@ -177,15 +223,33 @@ mod tests {
             "files": {"base": revision("1", "current"), "dev": revision("2", "unknown")},
             "pillar": {"base": revision("3", "current")},
         });
-        let hosts = json!([{"id": "web-1", "runs": [run]}, {"id": "web-2", "runs": []}]);
-        let hosts = serde_json::from_value(hosts).unwrap();
+        let minions = json!([{"id": "web-1", "runs": [run]}, {"id": "web-2", "runs": []}]);
+        let minions = serde_json::from_value(minions).unwrap();
 
-        let text = RevisionsOutput { hosts, lacking: None }.nested();
+        let text = RevisionsOutput { minions, lacking: None }.text();
 
         let expected = "\
 MINION  SLS      STATES                              PILLAR                  JOB
 web-1   dev:app  dev:222222222222 (no longer known)  333333333333 (current)  -
 web-2   -        not recorded                        -                       -
+";
+        assert_eq!(text, expected);
+    }
+
+    #[test]
+    fn a_terminal_gets_one_row_for_minions_with_equal_revisions() {
+        let minion = |number: u32| MinionRevisions {
+            id: format!("web-{number}").parse().unwrap(),
+            runs: Vec::new(),
+            behind: std::collections::BTreeSet::new(),
+        };
+        let minions = (1..=800).map(minion).collect();
+
+        let text = RevisionsOutput { minions, lacking: None }.short_text().unwrap();
+
+        let expected = "\
+COUNT  SLS  STATES        PILLAR  MINIONS
+800    -    not recorded  -       web-[1-800]
 ";
         assert_eq!(text, expected);
     }

@@ -47,7 +47,7 @@ pub struct UpgradeArguments {
     /// The minion binary to upgrade to [default: saltern-minion-x86_64, beside this program]
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Upgrade to a binary that is already on the masters; see `saltern minion binaries`
+    /// Upgrade to a binary that is already on the masters; see `saltern minion binaries list`
     #[arg(long, value_name = "HASH", conflicts_with = "binary")]
     sha256: Option<BinaryId>,
     /// Upgrade this many minions at a time: a number, or a percentage
@@ -68,7 +68,7 @@ pub struct UpgradeArguments {
     /// How long the batch waits for an offline minion before it goes on without that minion
     /// [default: the cluster setting job_ttl_ms]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    ttl: Option<Duration>,
+    queue: Option<Duration>,
     /// Print the job id and exit without waiting for the minions
     #[arg(long = "async")]
     no_wait: bool,
@@ -90,7 +90,7 @@ pub(super) async fn run(
         (None, None) => provide(bundled_binary()?, session).await?,
     };
 
-    let timeout = (arguments.connect_timeout + RETURN_MARGIN).as_secs();
+    let timeout = arguments.connect_timeout + RETURN_MARGIN;
     run_batch(arguments.to_request(target, &id), arguments.no_wait, timeout, session).await
 }
 
@@ -108,7 +108,7 @@ impl UpgradeArguments {
 
         SubmitJobRequest {
             batch: Some(batch),
-            ttl_ms: self.ttl.map(cast::millis),
+            ttl_ms: self.queue.map(cast::millis),
             ..SubmitJobRequest::from_words(target, UPGRADE, words)
         }
     }

@@ -5,6 +5,7 @@
 
 use super::checkout::{LocalCommit, untracked_files};
 use crate::cli::files::{fetch_environments, fetch_files, fetch_log, link_rules};
+use crate::cli::plan::ASKS_MINIONS;
 use crate::cli::{CliError, Session};
 use crate::output::style::sanitize;
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -22,16 +23,18 @@ use saltern_wire::target::{Glob, Target};
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// The arguments that say where a branch is, and what it replaces.
+/// The options of `saltern plan --branch`: where the branch is, what it replaces, and how to
+/// report.
 #[derive(Debug, clap::Args)]
-pub(super) struct BranchOptions {
-    /// A branch or commit of the git repository in the current directory, or else an environment of
-    /// the cluster. A path that begins with . or / is a directory
-    #[arg(value_name = "BRANCH")]
+#[command(next_help_heading = "Branch options")]
+#[group(requires = "branch", conflicts_with_all = ASKS_MINIONS)]
+pub(in crate::cli) struct BranchOptions {
+    /// Show what merging this branch would change. A master renders each minion's pillar and states
+    /// with the current files and with the branch's, contacts no minion and stores nothing. BRANCH
+    /// is a branch or commit of the git repository in the current directory, or else an environment
+    /// of the cluster. A path that begins with . or / is a directory
+    #[arg(id = "branch", long = "branch", value_name = "BRANCH", required = false)]
     name: String,
-    /// The environment into which the branch would be merged
-    #[arg(long = "env", alias = "saltenv", value_name = "NAME", default_value = "base")]
-    environment: Environment,
     /// The branch's directory of states [default without --pillar-dir: the remote's root, or .]
     #[arg(long, value_name = "DIR")]
     states_dir: Option<String>,
@@ -59,6 +62,12 @@ pub(super) struct BranchOptions {
     /// If BRANCH is a directory, allow symbolic links to this path outside it; may be repeated
     #[arg(long, value_name = "PATH")]
     link_target: Vec<std::path::PathBuf>,
+    /// Print Markdown that fits into a comment on a pull request
+    #[arg(long)]
+    pub(super) markdown: bool,
+    /// Also exit with 1 if anything would change, for example to check a refactoring
+    #[arg(long)]
+    pub(super) fail_on_change: bool,
 }
 
 /// A tree that a branch can replace.
@@ -103,6 +112,7 @@ impl BranchOptions {
     /// and with a client error if the caller may not read the current revision.
     pub(super) async fn to_request(
         &self,
+        environment: &Environment,
         target: Target,
         notices: &mut Vec<String>,
         session: &mut Session,
@@ -118,17 +128,19 @@ impl BranchOptions {
         ] {
             if is_given && !applies {
                 return Err(CliError::Usage(format!(
-                    "{option} does not apply to this branch; see `saltern preview --help`"
+                    "{option} does not apply to this branch; see `saltern plan --help`"
                 )));
             }
         }
 
-        let environment = self.environment.clone();
-        let mut request = PreviewRequest { environment, target, states: None, pillar: None };
+        let mut request =
+            PreviewRequest { environment: environment.clone(), target, states: None, pillar: None };
         for part in parts {
             let content = match &origin {
-                Origin::Directory => self.read(part, None, notices, session).await?,
-                Origin::Commit(commit) => self.read(part, Some(commit), notices, session).await?,
+                Origin::Directory => self.read(part, environment, None, notices, session).await?,
+                Origin::Commit(commit) => {
+                    self.read(part, environment, Some(commit), notices, session).await?
+                }
                 Origin::Environment(name) => BranchContent::Environment(name.clone()),
             };
             let tree = Some(BranchTree { source: self.source(part).map(Into::into), content });
@@ -188,13 +200,14 @@ impl BranchOptions {
     async fn read(
         &self,
         part: Part,
+        environment: &Environment,
         commit: Option<&LocalCommit>,
         notices: &mut Vec<String>,
         session: &mut Session,
     ) -> Result<BranchContent, CliError> {
         // Find the source that the branch replaces, and the objects that the masters have.
         let tree = part.tree();
-        let query = EnvironmentQuery { tree, environment: self.environment.clone() };
+        let query = EnvironmentQuery { tree, environment: environment.clone() };
         let files = fetch_files(query.clone(), None, String::new(), session).await?;
         let known: BTreeSet<ObjectId> = files.iter().map(|file| file.id).collect();
         let log = fetch_log(&query, session).await?;

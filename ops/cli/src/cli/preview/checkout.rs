@@ -73,7 +73,7 @@ impl LocalCommit {
         if let Some(path) = imported.missing.keys().next() {
             return Err(RepositoryError::Refused(format!(
                 "{path} is a git submodule; check it out into a directory that holds no \
-                 credentials, and run `saltern preview ./DIR`"
+                 credentials, and run `saltern plan --branch ./DIR`"
             )));
         }
         Ok((View::open(repository, imported.layer)?, imported.notes))

@@ -1,4 +1,4 @@
-//! `saltern preview`: shows what merging a branch would change on every minion.
+//! `saltern plan --branch`: shows what merging a branch would change on every minion.
 //!
 //! `branch` reads the branch on this machine, a master compares it with the current revisions, and
 //! `report` prints the result.
@@ -7,12 +7,12 @@ mod branch;
 mod checkout;
 mod report;
 
+pub(super) use branch::BranchOptions;
+
 use super::files::push::is_retryable;
-use super::target::TargetOptions;
 use super::{CliError, EXIT_MISSING, Session};
 use crate::output::Format;
 use crate::output::style::sanitize;
-use branch::BranchOptions;
 use report::Report;
 use saltern_api_types::branch::{PreviewEvent, PreviewReport, PreviewRequest};
 use saltern_api_types::endpoints::{Endpoint, PreviewBranch, ShowCaller};
@@ -20,54 +20,37 @@ use saltern_api_types::preview::PreviewProgress;
 use saltern_api_types::{ApiError, ApiErrorCode, WhoAmI};
 use saltern_client::ClientError;
 use saltern_model::access::Role;
+use saltern_wire::files::Environment;
+use saltern_wire::target::Target;
 
-/// The arguments of `saltern preview`.
-#[derive(Debug, clap::Args)]
-#[command(after_help = "Examples:\n  saltern preview HEAD\n  \
-    saltern preview HEAD --states-dir salt --pillar-dir pillar --markdown\n  \
-    saltern preview ./salt 'web-*'\n\n\
-    Exits with 0 if the effect on every minion is known, with or without changes. Exits with 1 if \
-    the branch does not render or would not be published. Otherwise exits with 3 if the effect on \
-    a minion is unknown or uncertain.")]
-pub struct PreviewArguments {
-    #[command(flatten)]
-    branch: BranchOptions,
-    /// The minions to compare: a glob of minion ids, unless a target option selects another kind of
-    /// expression
-    #[arg(value_name = "TARGET", default_value = "*")]
-    expression: String,
-    /// Print Markdown that fits into a comment on a pull request
-    #[arg(long)]
-    markdown: bool,
-    /// Also exit with 1 if anything would change, for example to check a refactoring
-    #[arg(long)]
-    fail_on_change: bool,
-    #[command(flatten)]
-    target: TargetOptions,
-}
-
-/// Previews a branch, prints the result and returns the exit code.
+/// Previews a branch for `target`, as if it were merged into `environment`. Prints the result, and
+/// returns the exit code.
 ///
 /// Fails if the arguments are invalid, the branch cannot be read, or no master completes the
 /// preview.
-pub async fn run(arguments: PreviewArguments, session: &mut Session) -> Result<u8, CliError> {
-    if arguments.markdown && session.screen.format() != Format::Nested {
+pub(super) async fn run(
+    arguments: &BranchOptions,
+    environment: Environment,
+    target: Target,
+    session: &mut Session,
+) -> Result<u8, CliError> {
+    if arguments.markdown && session.screen.format() != Format::Text {
         let message = "--markdown cannot be combined with --output; remove one of them";
         return Err(CliError::Usage(message.into()));
     }
-    let target = arguments.target.target(arguments.expression)?;
     if arguments.markdown {
         let caller: WhoAmI = session.client.send(ShowCaller).await?.value;
         if caller.grant.role == Role::Admin {
             session.screen.warn(
-                "an admin's preview can contain plain pillar values and the output of commands; \
-                 read it before you post it, or use a viewer's token",
+                "an admin's plan of a branch can contain plain pillar values and the output of \
+                 commands; read it before you post it, or use a viewer's token",
             )?;
         }
     }
 
     let mut notices = Vec::new();
-    let (request, origin) = arguments.branch.to_request(target, &mut notices, session).await?;
+    let (request, origin) =
+        arguments.to_request(&environment, target, &mut notices, session).await?;
 
     // A preview changes nothing, so the next master can simply start it again.
     let mut outcome = ask(&request, session).await;

@@ -3,10 +3,10 @@
 //! The branch's author controls nearly every text in a result. All of them are sanitized, and in
 //! Markdown they appear only inside code blocks that they cannot close.
 
-use crate::output::changes::{format_detail_line, format_minion_list};
-use crate::output::style::{BAD, HEAD, TEXT, WARN, paint, sanitize, strip_colors};
+use crate::output::changes::{Extent, format_detail_line};
+use crate::output::style::{BAD, HEAD, TEXT, WARN, paint, sanitize};
 use crate::output::table::Table;
-use crate::output::{Printable, document};
+use crate::output::{Printable, document, names};
 use saltern_api_types::branch::PreviewReport;
 use saltern_api_types::preview::{PreviewChange, PreviewChangeKind, PreviewReason};
 use saltern_wire::files::TreeKind;
@@ -48,17 +48,38 @@ enum Line {
 }
 
 impl Report {
+    /// Formats the report as text. The problems and the counts come last, where they stay visible.
+    fn text_of(&self, extent: Extent) -> String {
+        let mut text = String::new();
+        let changes = self.changes().map(|section| (section, false));
+        let problems = self.problems().into_iter().map(|section| (section, true));
+        for (Section { title, style, minions, lines }, is_problem) in changes.chain(problems) {
+            text += &format!("{}:", paint(style, &title));
+            if !minions.is_empty() {
+                text += &format!(" {}", extent.painted_names(minions, is_problem));
+            }
+            text.push('\n');
+
+            text.extend(lines.iter().map(|line| match line {
+                Line::Heading(heading) => format!("  {}\n", paint(HEAD, &sanitize(heading))),
+                Line::Detail(detail) => format_detail_line(detail),
+            }));
+            text.push('\n');
+        }
+        format!("{text}{}\n{}\n", self.comparison(), self.summary())
+    }
+
     /// Formats the report as a comment for a pull request. The counts and the problems come first,
     /// so that they are never cut off.
     pub(super) fn markdown(&self) -> String {
-        let mut text = format!("### Saltern preview\n\n**{}**\n\n", self.summary());
+        let mut text = format!("### Saltern plan\n\n**{}**\n\n", self.summary());
         text += &code_block(&[self.comparison()]);
 
         let mut left_out = 0_usize;
         for section in self.problems().into_iter().chain(self.changes()) {
             let mut lines = Vec::new();
             if !section.minions.is_empty() {
-                lines.push(format!("# on {}", strip_colors(&format_minion_list(section.minions))));
+                lines.push(format!("# on {}", names::abridge(section.minions)));
             }
             lines.extend(section.lines.into_iter().map(|line| match line {
                 Line::Heading(heading) => format!("@@ {heading} @@"),
@@ -75,8 +96,9 @@ impl Report {
 
         if left_out > 0 {
             let groups = plural(left_out, "more group");
-            text +=
-                &format!("\n**{groups} did not fit.** Run `saltern preview` to see them all.\n");
+            text += &format!(
+                "\n**{groups} did not fit.** Run `saltern plan --branch` to see them all.\n"
+            );
         }
         text
     }
@@ -169,23 +191,12 @@ impl Printable for Report {
         document(&self.result)
     }
 
-    /// Formats the report as text. The problems and the counts come last, where they stay visible.
-    fn nested(&self) -> String {
-        let mut text = String::new();
-        for Section { title, style, minions, lines } in self.changes().chain(self.problems()) {
-            text += &format!("{}:", paint(style, &title));
-            if !minions.is_empty() {
-                text += &format!(" {}", format_minion_list(minions));
-            }
-            text.push('\n');
+    fn text(&self) -> String {
+        self.text_of(Extent::Complete)
+    }
 
-            text.extend(lines.iter().map(|line| match line {
-                Line::Heading(heading) => format!("  {}\n", paint(HEAD, &sanitize(heading))),
-                Line::Detail(detail) => format_detail_line(detail),
-            }));
-            text.push('\n');
-        }
-        format!("{text}{}\n{}\n", self.comparison(), self.summary())
+    fn short_text(&self) -> Option<String> {
+        Some(self.text_of(Extent::Short)).filter(|short| *short != self.text())
     }
 
     /// Formats the report as a table with a row for each minion and change.
@@ -324,7 +335,7 @@ mod tests {
 
         assert!(report.markdown().contains("@admin"));
         assert!(!prose(&report.markdown()).contains("@admin"));
-        for text in [report.markdown(), report.nested(), report.table().text()] {
+        for text in [report.markdown(), report.text(), report.table().text()] {
             assert!(!text.contains("\u{1b}[2J") && !text.contains(['\r', '\u{202e}']), "{text}");
         }
     }

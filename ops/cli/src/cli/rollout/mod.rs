@@ -1,13 +1,17 @@
-//! `saltern rollout`: applies a plan in waves, and shows and controls such rollouts.
+//! `saltern rollout`, which shows and controls rollouts, and the start of one by `saltern apply
+//! --waves`.
 //!
 //! The masters carry out a rollout, and these commands only watch it. [`pages`] has their output.
 
 mod pages;
 
 use super::duration::parse as parse_duration;
+use super::ids::{IdKind, JobRef};
+use super::lookup::PageOptions;
 use super::progress::{self, Ending};
 use super::{CliError, EXIT_MISSING, Session};
-use pages::{Outcome, RolloutList, RolloutPage};
+use crate::output::List;
+use pages::{Outcome, RolloutPage};
 use saltern_api_types::automation::RolloutApproval;
 use saltern_api_types::endpoints::{
     ApproveRollout, Endpoint, KillRollout, ListRollouts, PauseRollout, PreviewRollout,
@@ -17,7 +21,7 @@ use saltern_api_types::query::RolloutListQuery;
 use saltern_client::ClientError;
 use saltern_model::automation::AutomationId;
 use saltern_model::rollout::{
-    RolloutControl, RolloutPreview, RolloutRequest, RolloutStatus, RolloutView, parse_time_limit,
+    RolloutControl, RolloutPreview, RolloutRequest, RolloutStatus, RolloutSummary, RolloutView,
 };
 use saltern_wire::batch::BatchSize;
 use saltern_wire::plan::PlanId;
@@ -35,29 +39,19 @@ Exit codes:
 /// The subcommands of `saltern rollout`.
 #[derive(Debug, clap::Subcommand)]
 pub enum RolloutCommand {
-    /// Apply a plan in waves, and stop when too many minions fail
-    ///
-    /// The command shows the waves, asks for confirmation, and follows the rollout. Ctrl-C only
-    /// stops following. Until the rollout has succeeded or is unfrozen, schedules and rules apply
-    /// no states to its minions. If it fails, each changed minion goes back to its own last good
-    /// states and pillar.
-    #[command(after_help = format!(
-        "Examples:\n  saltern rollout start 20261123000630290107\n  saltern rollout start \
-         20261123000630290107 --waves 1,10%,100% --budget 2 --soak 10m\n\n\
-         {EXIT_CODES_HELP}"
-    ))]
-    Start(Box<StartArguments>),
     /// List the rollouts, newest first
     #[command(after_help = "Example:\n  saltern rollout list --active")]
     List {
         /// List only the rollouts that are in progress or keep minions frozen
         #[arg(long)]
         active: bool,
+        #[command(flatten)]
+        page: PageOptions,
     },
     /// Show a rollout's waves and minions, and what it waits for
     ///
-    /// The minions of a large wave are grouped. With -o table, each minion has its own row.
-    #[command(after_help = "Example:\n  saltern rollout show 20261123000712004501")]
+    /// Minions with the same result are grouped. With -o table, each minion has its own row.
+    #[command(after_help = "Example:\n  saltern rollout show last")]
     Show(Selection),
     /// Show a rollout's progress until it has ended
     #[command(after_help = format!(
@@ -67,8 +61,8 @@ pub enum RolloutCommand {
     /// Let the next wave of a rollout begin
     #[command(after_help = "Example:\n  saltern rollout approve 20261123000712004501 --wave 2")]
     Approve {
-        /// The id of the rollout
-        id: JobId,
+        #[command(flatten)]
+        rollout: Selection,
         /// The number of the wave. If another operator has approved it meanwhile, the command fails
         /// instead of approving the following one
         #[arg(long, value_name = "N")]
@@ -85,43 +79,33 @@ pub enum RolloutCommand {
     /// Minions that are applying states finish. Automatic runs stay frozen until you run `saltern
     /// unfreeze --rollout ID`.
     #[command(after_help = "Example:\n  saltern rollout kill 20261123000712004501")]
-    Kill(ConfirmedSelection),
+    Kill(Selection),
 }
 
 /// The argument that names a rollout.
 #[derive(Debug, clap::Args)]
 pub struct Selection {
-    /// The id of the rollout
-    id: JobId,
+    /// The rollout: its id, the last six or more digits of its id, or `last`
+    #[arg(value_name = "ID")]
+    id: JobRef,
 }
 
-/// The arguments of a command that asks for confirmation before it changes a rollout.
+/// The options of `saltern apply` that make it a rollout.
 #[derive(Debug, clap::Args)]
-pub struct ConfirmedSelection {
-    /// The id of the rollout
-    id: JobId,
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
-}
-
-/// The arguments of `saltern rollout start`.
-#[derive(Debug, clap::Args)]
-pub struct StartArguments {
-    /// The plan id that `saltern plan` printed
-    plan: PlanId,
-    /// The number or percentage of the plan's minions that have the change after each wave
-    /// [default: 1,10%,100%]
-    #[arg(long, value_name = "N|N%,…", value_delimiter = ',')]
-    waves: Vec<BatchSize>,
+// clap waives a requirement that conflicts with another argument, so the whole group must conflict.
+#[command(next_help_heading = "Rollout options")]
+#[group(requires = "waves", conflicts_with_all = ["queue", "failhard"])]
+pub(super) struct RolloutOptions {
+    /// Apply in waves, with health checks and a failure budget. The values are the numbers or
+    /// percentages of minions that have the change after each wave. If the rollout fails, each
+    /// changed minion goes back to its own last good states and pillar. Until it has succeeded or
+    /// is unfrozen, schedules and rules apply no states to its minions [default: 1,10%,100%]
+    #[arg(long, value_name = "N|N%,…", value_delimiter = ',', num_args = 0..=1)]
+    waves: Option<Vec<BatchSize>>,
     /// Stop when this many minions have failed. A wave with no healthy minion always stops the
     /// rollout [default: 1]
     #[arg(long, value_name = "N|N%")]
     budget: Option<BatchSize>,
-    /// Change at most this many minions at the same time. If that is more than the budget, this
-    /// many can fail [default: the budget]
-    #[arg(long, value_name = "N|N%")]
-    concurrency: Option<BatchSize>,
     /// Require a minion's health checks to keep passing for this long after its states were
     /// applied [default: check once]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
@@ -131,11 +115,7 @@ pub struct StartArguments {
     soak: Option<Duration>,
     /// Count a changed minion as failed when it has been offline for this long [default: 2m]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    timeout: Option<Duration>,
-    /// Count a minion as failed when its state run has taken this long, or never with `none`. The
-    /// run is not stopped [default: 1h]
-    #[arg(long, value_name = "DURATION|none", value_parser = parse_time_limit)]
-    time_limit: Option<Duration>,
+    offline_limit: Option<Duration>,
     /// Request this URL after each wave, and stop unless the status is 2xx
     #[arg(long, value_name = "URL")]
     check: Option<String>,
@@ -153,14 +133,8 @@ pub struct StartArguments {
     #[arg(long, conflicts_with = "back_to")]
     no_rollback: bool,
     /// Show the waves, and start nothing
-    #[arg(long, conflicts_with_all = ["yes", "is_async"])]
+    #[arg(long, conflicts_with = "is_async")]
     dry_run: bool,
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
-    /// Start the rollout and exit, without following it
-    #[arg(long = "async")]
-    is_async: bool,
 }
 
 impl RolloutCommand {
@@ -170,19 +144,36 @@ impl RolloutCommand {
     }
 }
 
-impl StartArguments {
-    /// Builds the request. Options that were not given keep the API's defaults.
-    fn to_request(&self) -> RolloutRequest {
-        let default = RolloutRequest::new(self.plan);
+impl Selection {
+    async fn resolve(&self, session: &mut Session) -> Result<JobId, CliError> {
+        self.id.resolve(IdKind::Rollout, session).await
+    }
+}
+
+impl RolloutOptions {
+    /// Returns whether `--waves` was given.
+    pub(super) fn is_wanted(&self) -> bool {
+        self.waves.is_some()
+    }
+
+    /// Returns whether `--dry-run` was given.
+    pub(super) fn is_dry_run(&self) -> bool {
+        self.dry_run
+    }
+
+    /// Builds the request that changes at most `batch` minions of `plan` at the same time. Options
+    /// that were not given keep the API's defaults.
+    pub(super) fn to_request(&self, plan: PlanId, batch: Option<BatchSize>) -> RolloutRequest {
+        let default = RolloutRequest::new(plan);
         RolloutRequest {
-            plan: self.plan,
-            waves: if self.waves.is_empty() { default.waves } else { self.waves.clone() },
+            plan,
+            waves: self.waves.clone().filter(|waves| !waves.is_empty()).unwrap_or(default.waves),
             budget: self.budget.unwrap_or(default.budget),
-            concurrency: self.concurrency,
+            concurrency: batch,
             healthy_for_ms: self.healthy_for.map_or(default.healthy_for_ms, cast::millis),
             soak_ms: self.soak.map_or(default.soak_ms, cast::millis),
-            timeout_ms: self.timeout.map_or(default.timeout_ms, cast::millis),
-            time_limit_ms: self.time_limit.map_or(default.time_limit_ms, cast::millis),
+            timeout_ms: self.offline_limit.map_or(default.timeout_ms, cast::millis),
+            time_limit_ms: default.time_limit_ms,
             check_url: self.check.clone(),
             approve: self.approve,
             window: self.window.clone().map(AutomationId),
@@ -192,52 +183,74 @@ impl StartArguments {
     }
 }
 
-/// Runs a subcommand of `saltern rollout`, and returns its exit code. Only `start` and `follow`
-/// return another code than 0, as [`EXIT_CODES_HELP`] describes.
+/// Runs a subcommand of `saltern rollout`, and returns its exit code. Only `follow` returns another
+/// code than 0, as [`EXIT_CODES_HELP`] describes.
 ///
-/// Fails if the operator declines, a request fails, or output cannot be written.
+/// Fails if there is no such rollout, a request fails, or output cannot be written.
 pub async fn run(command: RolloutCommand, session: &mut Session) -> Result<u8, CliError> {
-    match command {
-        RolloutCommand::Start(arguments) => return start(&arguments, session).await,
-        RolloutCommand::Follow(Selection { id }) => return follow(id, session).await,
-        RolloutCommand::List { active } => {
-            let response =
-                session.client.send(ListRollouts.query(&RolloutListQuery { active })).await?;
-            let list = RolloutList(session.unwrap_response(response)?);
-            session.screen.show_list(&list, "No rollouts found.")?;
+    let (selection, control) = match command {
+        RolloutCommand::List { active, page } => return list(active, page, session).await,
+        RolloutCommand::Show(rollout) => {
+            return show(rollout.resolve(session).await?, session).await;
         }
-        RolloutCommand::Show(Selection { id }) => {
-            let response = session.client.send(ShowRollout { jid: id }).await?;
-            let now = response.as_of;
-            let view = session.unwrap_response(response)?;
-            session.screen.show(&RolloutPage { view: &view, now })?;
+        RolloutCommand::Follow(rollout) => {
+            return follow(rollout.resolve(session).await?, session).await;
         }
-        RolloutCommand::Approve { id, wave } => {
-            send(id, RolloutControl::Approve { wave }, session).await?;
-        }
-        RolloutCommand::Pause(Selection { id }) => send(id, RolloutControl::Pause, session).await?,
-        RolloutCommand::Resume(Selection { id }) => {
-            send(id, RolloutControl::Resume, session).await?;
-        }
-        RolloutCommand::Kill(selection) => {
-            confirm_and_send(&selection, RolloutControl::Kill, session).await?;
-        }
-    }
+        RolloutCommand::Approve { rollout, wave } => (rollout, RolloutControl::Approve { wave }),
+        RolloutCommand::Pause(rollout) => (rollout, RolloutControl::Pause),
+        RolloutCommand::Resume(rollout) => (rollout, RolloutControl::Resume),
+        RolloutCommand::Kill(rollout) => (rollout, RolloutControl::Kill),
+    };
 
+    send(selection.resolve(session).await?, control, session).await?;
     Ok(0)
 }
 
-/// Shows the waves, asks for confirmation, starts the rollout and follows it.
-async fn start(arguments: &StartArguments, session: &mut Session) -> Result<u8, CliError> {
-    let mut request = arguments.to_request();
-    request.check().map_err(|error| CliError::Usage(error.to_string()))?;
+/// Prints one page of the rollouts. The masters keep few enough to send all at once.
+async fn list(active: bool, page: PageOptions, session: &mut Session) -> Result<u8, CliError> {
+    let response = session.client.send(ListRollouts.query(&RolloutListQuery { active })).await?;
+    let mut rollouts: Vec<RolloutSummary> = session.unwrap_response(response)?;
+    rollouts.retain(|rollout| page.before.is_none_or(|before| rollout.id < before));
+    let has_more = rollouts.len() > page.limit();
+    rollouts.truncate(page.limit());
+
+    let list = List::page(&rollouts, pages::summaries_table(&rollouts));
+    session.screen.show_list(&list, "No rollouts found.")?;
+    if let Some(last) = rollouts.last().filter(|_| has_more) {
+        session.screen.note(&format!("To list older rollouts, add --before {}", last.id))?;
+    }
+    Ok(0)
+}
+
+/// Prints the rollout `id`, and returns the exit code 0.
+///
+/// Fails if there is no such rollout, the request fails, or output cannot be written.
+pub(super) async fn show(id: JobId, session: &mut Session) -> Result<u8, CliError> {
+    let response = session.client.send(ShowRollout { jid: id }).await?;
+    let now = response.as_of;
+    let view = session.unwrap_response(response)?;
+    session.screen.show(&RolloutPage { view: &view, now })?;
+    Ok(0)
+}
+
+/// Shows the waves, asks for confirmation, starts the rollout and follows it. Returns the exit
+/// code.
+///
+/// Fails if the operator declines, a request fails, or output cannot be written.
+pub(super) async fn start(
+    mut request: RolloutRequest,
+    is_dry_run: bool,
+    is_async: bool,
+    session: &mut Session,
+) -> Result<u8, CliError> {
+    let is_confirmed = session.screen.assumes_yes() && !is_dry_run;
 
     // With --yes, only the start itself may fail. The preview of a retry with --request-id is
     // refused, because it conflicts with the rollout that the first attempt has started.
     let response = session.client.send_with_id(PreviewRollout.body(&request), None).await;
-    if !(arguments.yes && matches!(response, Err(ClientError::Refused { .. }))) {
+    if !(is_confirmed && matches!(response, Err(ClientError::Refused { .. }))) {
         let preview: RolloutPreview = session.unwrap_response(response?)?;
-        if arguments.dry_run {
+        if is_dry_run {
             session.screen.show(&preview)?;
             session.show_notices(&preview.notices)?;
             return Ok(0);
@@ -245,7 +258,7 @@ async fn start(arguments: &StartArguments, session: &mut Session) -> Result<u8, 
 
         session.screen.note(pages::describe_preview(&preview).trim_end())?;
         session.show_notices(&preview.notices)?;
-        if !arguments.yes {
+        if !is_confirmed {
             let minions = plural(preview.waves.iter().map(Vec::len).sum::<usize>(), "minion");
             session.confirm(&format!("This applies plan {} to {minions}.", preview.plan))?;
 
@@ -257,7 +270,7 @@ async fn start(arguments: &StartArguments, session: &mut Session) -> Result<u8, 
     let response = session.client.send(StartRollout.body(&request)).await?;
     let view: RolloutView = session.unwrap_response(response)?;
     let id = view.summary.id;
-    if !arguments.is_async {
+    if !is_async {
         return follow(id, session).await;
     }
 
@@ -285,29 +298,19 @@ async fn follow(id: JobId, session: &mut Session) -> Result<u8, CliError> {
     })
 }
 
-/// Lifts the freeze of the rollout `id`, after a confirmation unless `yes` is set.
+/// Says what lifting the freeze of the rollout `id` would do, asks for confirmation, and lifts it.
 ///
 /// Fails if the operator declines, a request fails, or output cannot be written.
-pub(super) async fn unfreeze(id: JobId, yes: bool, session: &mut Session) -> Result<(), CliError> {
-    confirm_and_send(&ConfirmedSelection { id, yes }, RolloutControl::Unfreeze, session).await
-}
-
-/// Says what `control` would do and asks for confirmation, unless the operator has passed `--yes`.
-/// Then sends the command.
-async fn confirm_and_send(
-    selection: &ConfirmedSelection,
-    control: RolloutControl,
-    session: &mut Session,
-) -> Result<(), CliError> {
-    if !selection.yes {
+pub(super) async fn unfreeze(id: JobId, session: &mut Session) -> Result<(), CliError> {
+    if !session.screen.assumes_yes() {
         session.client.set_consistent(true);
-        let response = session.client.send(ShowRollout { jid: selection.id }).await?;
+        let response = session.client.send(ShowRollout { jid: id }).await?;
         let view: RolloutView = session.unwrap_response(response)?;
         session.screen.note(&pages::headline(&view.summary))?;
-        session.confirm(&view.summary.consequences(control))?;
+        session.confirm(&view.summary.consequences(RolloutControl::Unfreeze))?;
     }
 
-    send(selection.id, control, session).await
+    send(id, RolloutControl::Unfreeze, session).await
 }
 
 /// Sends `control` to the rollout `jid`, and prints the rollout's new status.
@@ -330,23 +333,4 @@ async fn send(jid: JobId, control: RolloutControl, session: &mut Session) -> Res
         session.screen.note(&line)?;
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::StartArguments;
-    use clap::{Args, FromArgMatches};
-
-    fn time_limit_ms(options: &[&str]) -> u64 {
-        let command = StartArguments::augment_args(clap::Command::new("start"));
-        let words = ["start", "20270301020000000001"].iter().chain(options).copied();
-        let matches = command.try_get_matches_from(words).unwrap();
-        StartArguments::from_arg_matches(&matches).unwrap().to_request().time_limit_ms
-    }
-
-    #[test]
-    fn the_time_limit_is_one_hour_unless_it_is_given() {
-        assert_eq!(time_limit_ms(&[]), 3_600_000);
-        assert_eq!(time_limit_ms(&["--time-limit", "none"]), 0);
-    }
 }

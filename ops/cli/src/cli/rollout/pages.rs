@@ -1,12 +1,15 @@
 //! The output of `saltern rollout`: the preview, the list, and one rollout with its waves.
 
 use crate::cli::progress::Followed;
+use crate::output::changes::Extent;
 use crate::output::progress::{Frame, Mark, Row};
 use crate::output::style::sanitize;
 use crate::output::table::Table;
 use crate::output::{Printable, document};
 use saltern_api_types::Answer;
 use saltern_api_types::endpoints::{Call, Endpoint, ShowRollout};
+use saltern_api_types::equal_changes::replace_word;
+use saltern_api_types::preview::ID_PLACEHOLDER;
 use saltern_api_types::query::RolloutQuery;
 use saltern_model::freeze::name_some;
 use saltern_model::rollout::view::RollbackTarget;
@@ -19,7 +22,8 @@ use saltern_wire::time::human_millis;
 use saltern_wire::{JobId, LogicalTime, MinionId, Value};
 use std::collections::BTreeMap;
 
-/// The most rows below one wave. In a wave with more minions, those in the same state share a row.
+/// The most minions of a wave that get a row each. In a larger wave, those with the same result
+/// share a row.
 const ROWS_MAX: usize = 12;
 
 /// Describes a rollout's status and its minions in one line.
@@ -71,7 +75,7 @@ impl Printable for RolloutPreview {
         document(self)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         describe_preview(self)
     }
 
@@ -86,27 +90,6 @@ impl Printable for RolloutPreview {
     }
 }
 
-/// The output of `saltern rollout list`.
-pub(super) struct RolloutList(pub(super) Vec<RolloutSummary>);
-
-impl Printable for RolloutList {
-    fn document(&self) -> Value {
-        document(&self.0)
-    }
-
-    fn lines(&self) -> Vec<Value> {
-        self.0.iter().map(document).collect()
-    }
-
-    fn nested(&self) -> String {
-        if self.0.is_empty() { String::new() } else { self.table().text() }
-    }
-
-    fn table(&self) -> Table {
-        summaries_table(&self.0)
-    }
-}
-
 /// The output of the commands that change or follow a rollout. It is one line for a person, and
 /// the whole rollout for a program.
 pub(super) struct Outcome<'a>(pub(super) &'a RolloutView);
@@ -116,7 +99,7 @@ impl Printable for Outcome<'_> {
         document(self.0)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         headline(&self.0.summary) + "\n"
     }
 
@@ -132,18 +115,28 @@ pub(super) struct RolloutPage<'a> {
     pub(super) now: LogicalTime,
 }
 
+impl RolloutPage<'_> {
+    fn text_of(&self, extent: Extent) -> String {
+        let summary = &self.view.summary;
+        let mut frame = frame_with_title(self.view, headline(summary), self.now, extent);
+        let mut notes = vec![origin_text(summary), options_text(self.view)];
+        notes.extend(self.view.back_to.iter().map(rollback_text));
+        frame.notes.splice(0..0, notes);
+        frame.text()
+    }
+}
+
 impl Printable for RolloutPage<'_> {
     fn document(&self) -> Value {
         document(self.view)
     }
 
-    fn nested(&self) -> String {
-        let summary = &self.view.summary;
-        let mut frame = frame_with_title(self.view, headline(summary), self.now);
-        let mut notes = vec![origin_text(summary), options_text(self.view)];
-        notes.extend(self.view.back_to.iter().map(rollback_text));
-        frame.notes.splice(0..0, notes);
-        frame.text()
+    fn text(&self) -> String {
+        self.text_of(Extent::Complete)
+    }
+
+    fn short_text(&self) -> Option<String> {
+        Some(self.text_of(Extent::Short)).filter(|short| *short != self.text())
     }
 
     fn table(&self) -> Table {
@@ -172,11 +165,16 @@ impl Followed for RolloutView {
         let summary = &self.summary;
         let id = summary.id;
         if self.has_ended() {
-            return frame_with_title(self, format!("Rollout {id} of plan {}", summary.plan), now);
+            return frame_with_title(
+                self,
+                format!("Rollout {id} of plan {}", summary.plan),
+                now,
+                Extent::Short,
+            );
         }
 
         let title = format!("Rollout {id}: {}", summary.counts_text());
-        let mut frame = frame_with_title(self, title, now);
+        let mut frame = frame_with_title(self, title, now, Extent::Short);
         if summary.stop.is_some() {
             frame.notes.insert(0, format!("The rollout {}.", summary.status_text()));
         }
@@ -189,7 +187,7 @@ impl Followed for RolloutView {
 }
 
 /// Builds the rows and the notes that describe `view` at the cluster time `now`.
-fn frame_with_title(view: &RolloutView, title: String, now: LogicalTime) -> Frame {
+fn frame_with_title(view: &RolloutView, title: String, now: LogicalTime, extent: Extent) -> Frame {
     let summary = &view.summary;
     let mut notes: Vec<String> =
         view.notices.iter().map(|notice| format!("WARNING: {notice}")).collect();
@@ -207,9 +205,11 @@ fn frame_with_title(view: &RolloutView, title: String, now: LogicalTime) -> Fram
     }
     notes.extend(advice(summary));
 
-    let mut rows: Vec<Row> = view.waves.iter().map(|wave| wave_row(wave, summary, now)).collect();
+    let mut rows: Vec<Row> =
+        view.waves.iter().map(|wave| wave_row(wave, summary, now, extent)).collect();
     if !view.unplanned.is_empty() {
-        let detail = format!("did not return for the plan: {}", name_some(&view.unplanned));
+        let detail =
+            format!("did not return for the plan: {}", extent.names(&view.unplanned, true));
         rows.push(Row::new(Mark::Skipped, "no wave", detail));
     }
 
@@ -217,7 +217,7 @@ fn frame_with_title(view: &RolloutView, title: String, now: LogicalTime) -> Fram
 }
 
 /// Builds the row of one wave, with rows for its minions once it has begun.
-fn wave_row(wave: &WaveView, summary: &RolloutSummary, now: LogicalTime) -> Row {
+fn wave_row(wave: &WaveView, summary: &RolloutSummary, now: LogicalTime, extent: Extent) -> Row {
     let name = format!("wave {}", wave.number);
     let awaits_approval = summary.waiting_for == Some(RolloutWait::Approval { wave: wave.number });
     let not_begun =
@@ -244,14 +244,14 @@ fn wave_row(wave: &WaveView, summary: &RolloutSummary, now: LogicalTime) -> Row 
     }
     Row {
         elapsed: wave.started.map(|started| wave.ended.unwrap_or(now).since(started)),
-        children: minion_rows(&wave.minions, summary.stop.is_some()),
+        children: minion_rows(&wave.minions, summary.stop.is_some(), extent),
         ..Row::new(mark, name, detail)
     }
 }
 
-/// Builds at most [`ROWS_MAX`] rows for the minions of one wave. `has_stopped` says that no further
-/// minion will start.
-fn minion_rows(minions: &[RolloutMinion], has_stopped: bool) -> Vec<Row> {
+/// Builds the rows for the minions of one wave. `has_stopped` says that no further minion will
+/// start.
+fn minion_rows(minions: &[RolloutMinion], has_stopped: bool, extent: Extent) -> Vec<Row> {
     let describe = |entry: &RolloutMinion| {
         let mark = match entry.state {
             MinionState::Pending if has_stopped => {
@@ -282,17 +282,26 @@ fn minion_rows(minions: &[RolloutMinion], has_stopped: bool) -> Vec<Row> {
         return minions.iter().map(row).collect();
     }
 
-    // Each minion's failure may have its own text. The first one stands for its group.
-    let mut groups: BTreeMap<(u8, MinionState), Vec<&RolloutMinion>> = BTreeMap::new();
+    // Every distinct failure gets its own row.
+    let mut groups: BTreeMap<(u8, MinionState, String), Vec<&RolloutMinion>> = BTreeMap::new();
     for entry in minions {
-        groups.entry((entry.rank(), entry.state)).or_default().push(entry);
+        let detail = entry.detail.as_deref().filter(|_| entry.failed).unwrap_or_default();
+        let detail = replace_word(detail, entry.minion.as_str(), ID_PLACEHOLDER);
+        groups.entry((entry.rank(), entry.state, detail)).or_default().push(entry);
     }
 
     let mut rows = Vec::new();
-    for group in groups.values().take(ROWS_MAX) {
+    for group in groups.values() {
         let (mark, detail) = describe(group[0]);
-        let ids: Vec<&MinionId> = group.iter().map(|entry| &entry.minion).collect();
-        let detail = format!("{}  {detail}", name_some(&ids));
+        let is_shared = group.iter().all(|entry| entry.detail == group[0].detail);
+        let detail = if is_shared {
+            detail
+        } else {
+            replace_word(&detail, group[0].minion.as_str(), ID_PLACEHOLDER)
+        };
+        let ids: Vec<MinionId> = group.iter().map(|entry| entry.minion.clone()).collect();
+        let names = extent.names(&ids, mark == Mark::Failed);
+        let detail = format!("{names}  {detail}");
         rows.push(Row::new(mark, plural(ids.len(), "minion"), detail.trim_end()));
     }
     rows
@@ -314,15 +323,18 @@ fn state_text(entry: &RolloutMinion, has_stopped: bool) -> String {
 /// Says who has started a rollout, when, and with which plan.
 fn origin_text(summary: &RolloutSummary) -> String {
     let RolloutSummary { user, plan, target, .. } = summary;
-    format!("Started by {user} at {}, with plan {plan} for {target}.", to_second(summary.started))
+    format!(
+        "Started by {user} at {}, with plan {plan} for {target}.",
+        summary.started.to_the_second()
+    )
 }
 
 /// Lists the options of a rollout that differ from having none.
 fn options_text(view: &RolloutView) -> String {
     let duration = |name, millis| (millis > 0).then(|| format!("{name} {}", human_millis(millis)));
     let options = [
-        Some(format!("concurrency {}", view.concurrency)),
-        duration("timeout", view.timeout_ms),
+        Some(format!("batch {}", view.concurrency)),
+        duration("offline limit", view.timeout_ms),
         duration("time limit", view.time_limit_ms),
         duration("healthy for", view.healthy_for_ms),
         duration("soak", view.soak_ms),
@@ -335,11 +347,12 @@ fn options_text(view: &RolloutView) -> String {
 }
 
 /// Builds a table with one row for each rollout.
-fn summaries_table(rollouts: &[RolloutSummary]) -> Table {
+pub(super) fn summaries_table(rollouts: &[RolloutSummary]) -> Table {
     let mut table = Table::new(&[
         "ID", "STATUS", "WAVE", "CHANGED", "FAILED", "BUDGET", "FROZEN", "TARGET", "USER",
         "STARTED",
-    ]);
+    ])
+    .with_wide_column("TARGET");
     for rollout in rollouts {
         table.row([
             rollout.id.to_string(),
@@ -351,15 +364,10 @@ fn summaries_table(rollouts: &[RolloutSummary]) -> Table {
             rollout.frozen.to_string(),
             rollout.target.clone(),
             rollout.user.clone(),
-            to_second(rollout.started),
+            rollout.started.to_the_second(),
         ]);
     }
     table
-}
-
-/// Formats a time without the fraction of its second.
-fn to_second(time: LogicalTime) -> String {
-    format!("{:.19}Z", time.to_string())
 }
 
 #[cfg(test)]
@@ -389,7 +397,7 @@ mod tests {
             Row::new(Mark::Failed, "web-2", "rolled back; port 80 is closed"),
             Row::new(Mark::Skipped, "web-3", "not changed"),
         ];
-        assert_eq!(minion_rows(&minions, true), expected);
+        assert_eq!(minion_rows(&minions, true, Extent::Short), expected);
     }
 
     #[test]
@@ -398,10 +406,19 @@ mod tests {
             (0..1000).map(|number| minion(number, MinionState::Healthy, None)).collect();
         minions.push(minion(1000, MinionState::Failed, Some("port 80 is closed")));
 
-        let rows = minion_rows(&minions, false);
+        let rows = minion_rows(&minions, false, Extent::Short);
 
         assert_eq!(rows.len(), 2);
         assert_eq!(rows[0], Row::new(Mark::Failed, "1 minion", "web-1000  port 80 is closed"));
-        assert_eq!(rows[1].name, "1000 minions");
+        assert_eq!(rows[1], Row::new(Mark::Succeeded, "1000 minions", "web-[0-999]  healthy"));
+    }
+
+    #[test]
+    fn a_large_wave_shows_each_distinct_failure() {
+        let error = |number| format!("error {}", number % 20);
+        let failed = |number| minion(number, MinionState::Failed, Some(&error(number)));
+        let minions: Vec<RolloutMinion> = (0..100).map(failed).collect();
+
+        assert_eq!(minion_rows(&minions, true, Extent::Short).len(), 20);
     }
 }

@@ -123,8 +123,12 @@ impl Printable for PlanOutput {
         })
     }
 
-    fn nested(&self) -> String {
-        self.0.nested()
+    fn text(&self) -> String {
+        self.0.text()
+    }
+
+    fn short_text(&self) -> Option<String> {
+        self.0.short_text()
     }
 
     fn table(&self) -> Table {

@@ -163,8 +163,8 @@ pub(super) async fn run(
         return Ok(code);
     }
 
-    let streams = !at_end && matches!(format, Format::Nested | Format::Ndjson);
-    let show = |id: &MinionId, reply: &Reply| match (streams, format == Format::Nested) {
+    let streams = !at_end && matches!(format, Format::Text | Format::Ndjson);
+    let show = |id: &MinionId, reply: &Reply| match (streams, format == Format::Text) {
         (true, true) => screen.write_data(&nested_reply(id, reply, states)),
         (true, false) => screen.write_data(&ndjson::line(&line(id, reply))),
         (false, _) => Ok(()),
@@ -212,7 +212,7 @@ impl Printable for RunOutput<'_> {
         self.replies.by_host.iter().map(|(id, reply)| line(id, reply)).collect()
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let replies = self.replies.by_host.iter();
         replies.map(|(id, reply)| nested_reply(id, reply, self.states)).collect()
     }

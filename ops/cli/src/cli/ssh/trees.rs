@@ -317,7 +317,7 @@ fn roots(dirs: &[PathBuf], key: &str, settings: &SaltSettings) -> Result<Roots, 
     Ok([("base".to_owned(), dirs.iter().map(|dir| absolute(dir)).collect())].into())
 }
 
-/// Converts the keys that `keep` selects as `saltern import` does.
+/// Converts the keys that `keep` selects as `saltern migrate import` does.
 ///
 /// Fails if one of them cannot be obeyed. If they contradict each other, the error names the file
 /// that sets `main_key`.

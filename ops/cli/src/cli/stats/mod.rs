@@ -29,14 +29,14 @@ const EXIT_NO_SAMPLES: u8 = 1;
 const AFTER_HELP: &str = "\
 Examples:
   saltern stats web-1
-  saltern stats 'web-*' --last 7d --graph cpu,memory
+  saltern stats 'web-*' --since 7d --graph cpu,memory
   saltern stats db-1 --series 'node_disk_written_bytes_total{device=\"sda\"}' -o json
   saltern stats --top forecast
 
 Exit codes:
   0  the statistics were shown
-  1  the minion or the graph was not found, or there are no samples to show
-  2  the target matches no minion
+  1  there are no samples to show
+  2  the target matches no minion, or the graph does not exist
   3  the target lists an id that is not an accepted minion";
 
 /// The arguments of `saltern stats`.
@@ -47,9 +47,10 @@ pub struct StatsArguments {
     /// expression
     #[arg(value_name = "TARGET", default_value = "*")]
     expression: String,
-    /// The length of the period, from 1m to 35d [default: 6h, or less if the history is shorter]
-    #[arg(long, value_name = "DURATION")]
-    last: Option<String>,
+    /// The start of the period, which may be 1m to 35d long: a duration before now such as 7d, or a
+    /// time in UTC [default: 6h before the end, or less if the history is shorter]
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
     /// The end of the period: a time in UTC such as 2026-11-23T18:00, or a duration before now
     /// [default: now]
     #[arg(long, value_name = "TIME")]
@@ -71,7 +72,7 @@ pub struct StatsArguments {
         long,
         value_name = "FIGURE",
         value_parser = figure_parser(),
-        conflicts_with_all = ["last", "until", "graph", "series", "points"]
+        conflicts_with_all = ["since", "until", "graph", "series", "points"]
     )]
     top: Option<RankBy>,
     /// The number of hosts that --top lists [default: 10]
@@ -79,7 +80,7 @@ pub struct StatsArguments {
         long,
         value_name = "N",
         requires = "top",
-        conflicts_with_all = ["last", "until", "graph", "series", "points"]
+        conflicts_with_all = ["since", "until", "graph", "series", "points"]
     )]
     limit: Option<u32>,
     #[command(flatten)]
@@ -91,7 +92,8 @@ impl StatsArguments {
     fn host_query(&self) -> HostGraphQuery {
         let wants_all = self.graph.is_empty() || self.graph.iter().any(|name| name == ALL_GRAPHS);
         HostGraphQuery {
-            last: self.last.clone(),
+            last: None,
+            since: self.since.clone(),
             until: self.until.clone(),
             graph: (!wants_all).then(|| self.graph.join(",")),
             series: self.series.as_ref().map(Selector::to_string),
@@ -101,13 +103,14 @@ impl StatsArguments {
 
     /// Returns the query for the graphs of the hosts of `target`.
     fn group_query(&self, target: Target) -> GroupQuery {
-        let HostGraphQuery { last, until, graph, series, points } = self.host_query();
+        let HostGraphQuery { last, since, until, graph, series, points } = self.host_query();
         let Target { kind, expression, delimiter } = target;
         GroupQuery {
             target: Some(expression),
             kind: Some(kind),
             delimiter,
             last,
+            since,
             until,
             graph,
             series,
@@ -162,7 +165,7 @@ async fn show_group(
     let response = session.client.send(ShowGroupStatistics.query(query)).await?;
     let group: GroupStatistics = session.unwrap_response(response)?;
 
-    if group.matched > 0 || session.screen.format() != Format::Nested {
+    if group.matched > 0 || session.screen.format() != Format::Text {
         session.screen.show(&GroupPage { group: &group, columns: columns() })?;
     }
     finish(target, group.matched, !group.graphs.is_empty(), session).await
@@ -176,7 +179,7 @@ async fn show_ranking(
     let response = session.client.send(RankHosts.query(query)).await?;
     let ranking: Ranking = session.unwrap_response(response)?;
 
-    if ranking.matched > 0 || session.screen.format() != Format::Nested {
+    if ranking.matched > 0 || session.screen.format() != Format::Text {
         session.screen.show(&RankingPage(&ranking))?;
     }
     finish(target, ranking.matched, ranking.reporting > 0, session).await
@@ -253,8 +256,8 @@ mod tests {
     #[test]
     fn options_become_query_parameters() {
         assert_eq!(
-            query("stats a --last 2d --graph cpu --graph b,c").unwrap(),
-            "last=2d&graph=cpu%2Cb%2Cc"
+            query("stats a --since 2d --graph cpu --graph b,c").unwrap(),
+            "since=2d&graph=cpu%2Cb%2Cc"
         );
         assert_eq!(query("stats a --graph all").unwrap(), "");
         assert_eq!(
@@ -266,9 +269,9 @@ mod tests {
     #[test]
     fn options_that_would_be_ignored_are_refused() {
         for line in [
-            "stats --top cpu --last 1h",
+            "stats --top cpu --since 1h",
             "stats --limit 3",
-            "stats --limit 3 --last 1h",
+            "stats --limit 3 --since 1h",
             "stats --graph cpu --series node_load1",
             "stats --top heat",
         ] {

@@ -1,4 +1,4 @@
-//! The output of `saltern stats`. The `nested` format draws graphs, and `table` reduces each line
+//! The output of `saltern stats`. The `text` format draws graphs, and `table` reduces each line
 //! of a graph to a few numbers.
 
 use crate::output::style::{self, BAD, HEAD, WARN};
@@ -81,7 +81,7 @@ impl Printable for HostPage<'_> {
         self.host.graphs.iter().map(document).collect()
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let is_drawn =
             |graph: &&Graph| !self.only_main || MAIN_GRAPHS.contains(&graph.name.as_str());
         let (drawn, others): (Vec<&Graph>, Vec<&Graph>) =
@@ -110,7 +110,7 @@ impl Printable for GroupPage<'_> {
         self.group.graphs.iter().map(document).collect()
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let graphs = draw(&self.group.graphs, &self.group.marks, self.columns);
         format!("{}\n{graphs}", self.group.coverage_text())
     }
@@ -129,10 +129,6 @@ impl Printable for RankingPage<'_> {
 
     fn lines(&self) -> Vec<Value> {
         self.0.hosts.iter().map(document).collect()
-    }
-
-    fn nested(&self) -> String {
-        self.table().text()
     }
 
     fn table(&self) -> Table {
@@ -176,7 +172,7 @@ pub(super) fn no_graphs_text(host: &HostStatistics) -> String {
         ),
         Some(summary) => format!(
             "{minion} has no such samples in this period, and its newest sample is from {} UTC; \
-             check --graph and --series, or choose another period with --last or --until",
+             check --graph and --series, or choose another period with --since or --until",
             format_time(summary.sampled)
         ),
     }
@@ -253,7 +249,7 @@ mod tests {
     #[test]
     fn a_host_shows_its_trouble_and_its_main_graphs_and_names_the_others() {
         let host = host();
-        let page = |only_main| HostPage { host: &host, only_main, columns: 80 }.nested();
+        let page = |only_main| HostPage { host: &host, only_main, columns: 80 }.text();
 
         let text = page(true);
 
@@ -285,7 +281,7 @@ mod tests {
             "hosts": [{"minion": "db-1", "summary": summary()}],
         });
 
-        let text = RankingPage(&serde_json::from_value(ranking).unwrap()).nested();
+        let text = RankingPage(&serde_json::from_value(ranking).unwrap()).text();
 
         assert!(text.contains("1 of 3 shown") && text.contains("Not ranked: 2 hosts"), "{text}");
     }

@@ -1,5 +1,5 @@
-//! Lays out the screen of `saltern top`, without any I/O. Lines are truncated to the terminal's
-//! width, and their number is fitted to its height.
+//! Lays out the screen of `saltern cluster top`, without any I/O. Lines are truncated to the
+//! terminal's width, and their number is fitted to its height.
 
 use crate::output::style::{self, BAD, HEAD, KEY, TEXT, WARN};
 use saltern_api_types::{ClusterStatus, JobSummary, MemberStatus};
@@ -11,7 +11,7 @@ use std::time::Duration;
 /// The window over which the job rate is computed, in microseconds of cluster time.
 const RATE_WINDOW_US: u64 = 10_000_000;
 
-/// The cluster data that one screen of `saltern top` shows.
+/// The cluster data that one screen of `saltern cluster top` shows.
 #[derive(Debug, Clone)]
 pub struct TopView {
     /// The cluster status.
@@ -158,7 +158,7 @@ fn header_lines(view: &TopView, fetch_error: Option<&str>, age: Duration) -> Vec
     let (quorum, color) = if status.quorum { ("yes", TEXT) } else { ("NO", BAD) };
     let tolerance_color = if status.lacks_tolerance() { BAD } else { TEXT };
     let title_line = Line::default()
-        .add(HEAD, "saltern top")
+        .add(HEAD, "saltern cluster top")
         .plain(&format!("  {}  as seen by {master}", view.as_of));
 
     let quorum_line = Line::default()

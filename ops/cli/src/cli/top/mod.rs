@@ -1,4 +1,4 @@
-//! `saltern top`: a full-screen view of the cluster that refreshes every few seconds.
+//! `saltern cluster top`: a full-screen view of the cluster that refreshes every few seconds.
 //!
 //! Each refresh fetches the cluster status, the newest jobs and the active jobs. The module `frame`
 //! turns them into lines without any I/O, and `terminal` draws the lines. The keys `q` and Ctrl-C
@@ -30,9 +30,9 @@ const RATE_SAMPLE_JOBS: usize = 500;
 /// The interval at which the keyboard is polled.
 const KEY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The arguments of `saltern top`.
+/// The arguments of `saltern cluster top`.
 #[derive(Debug, Clone, clap::Args)]
-#[command(after_help = "Example:\n  saltern top --every 5s\n\n\
+#[command(after_help = "Example:\n  saltern cluster top --every 5s\n\n\
                         Press q to quit, r to refresh, and the arrow keys to scroll.")]
 pub struct TopArguments {
     /// The interval between refreshes
@@ -45,15 +45,15 @@ pub struct TopArguments {
     every: Duration,
 }
 
-/// Runs `saltern top` until the operator quits or a signal arrives. Returns the exit code 0, or
-/// that of the signal.
+/// Runs `saltern cluster top` until the operator quits or a signal arrives. Returns the exit code
+/// 0, or that of the signal.
 ///
 /// Fails if standard input or output is not a terminal, the first request to the masters fails, or
 /// the terminal cannot be used.
 pub async fn run(arguments: TopArguments, session: &mut Session) -> Result<u8, CliError> {
     if !(std::io::stdin().is_terminal() && std::io::stdout().is_terminal()) {
-        let message = "`saltern top` needs a terminal; in scripts, use `saltern cluster status -o \
-                       table` and `saltern job active`";
+        let message = "`saltern cluster top` needs a terminal; in scripts, use \
+                       `saltern cluster status` and `saltern job list --active`";
         return Err(CliError::Usage(message.into()));
     }
 

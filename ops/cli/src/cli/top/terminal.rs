@@ -1,5 +1,5 @@
-//! Full-screen terminal handling for `saltern top`. The terminal is switched to raw mode and the
-//! alternate screen, and is restored afterwards.
+//! Full-screen terminal handling for `saltern cluster top`. The terminal is switched to raw mode
+//! and the alternate screen, and is restored afterwards.
 
 use crate::output::style;
 use rustix::termios::{

@@ -1,4 +1,4 @@
-//! Tests the parts of `saltern assess` that need stock Salt.
+//! Tests the parts of `saltern migrate assess` that need stock Salt.
 
 use super::bridge::salt_python_for_version;
 use crate::migration::sandbox::MinionSandbox;
@@ -77,7 +77,7 @@ fn stock_salt_decides_what_the_offline_check_cannot() {
     for release in ["3006", "3008"] {
         let python = format!("salt_python: {}", salt_python_for_version(release));
         let sandbox = MinionSandbox::new(&python, UNDECIDED);
-        let assess = "saltern assess --salt-config etc --grains grains.yaml -o json";
+        let assess = "saltern migrate assess --salt-config etc --grains grains.yaml -o json";
 
         for (option, expected) in
             [("", ["unknown"; 5]), ("--against-salt", ["yes", "yes", "bridge", "no", "no"])]

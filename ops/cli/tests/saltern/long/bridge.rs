@@ -179,7 +179,7 @@ TMP/listened: {own.running: [listen: [TMP/conf]]}";
     let sandbox = MinionSandbox::new(&settings_for(python), files);
     sandbox.assert_shell("! salt-call --retcode-passthrough state.apply a", 0, &[]);
 
-    sandbox.assert_shell("touch fixed; salt-call state.apply a", 0, &["This reaction was owed"]);
+    sandbox.assert_shell("touch fixed; salt-call state.apply a", 0, &["This state was owed"]);
     sandbox.assert_shell("salt-call state.apply a; test ! -e data/states.owed", 0, &[]);
 
     assert_eq!(sandbox.assert_shell("cat watched listened", 0, &[]), "xxxx");
@@ -482,8 +482,9 @@ fn daemon_started_by_a_module_survives_a_later_python_exit() {
     sandbox.assert_shell("grep -c sleep /proc/$(cat daemon)/cmdline && kill $(cat daemon)", 0, &[]);
 }
 
-/// Checks the two ways of comparing Saltern with stock Salt before a migration. `saltern assess`
-/// compares how they render a tree. Shadow mode compares their dry runs on a host.
+/// Checks the two ways of comparing Saltern with stock Salt before a migration.
+/// `saltern migrate assess` compares how they render a tree. Shadow mode compares their dry runs on
+/// a host.
 ///
 /// `assert_shell` takes a shell line, its expected exit code and parts of its expected output.
 #[test]
@@ -528,7 +529,7 @@ old";
         "other.sls:3: the output differs at ours: Salt has the key theirs",
         "d/theirs:1: line 1 of the rendered file differs from Salt's",
     ];
-    sandbox.assert_shell("saltern assess salt --against-salt", 1, &expected);
+    sandbox.assert_shell("saltern migrate assess salt --against-salt", 1, &expected);
     sandbox.assert_shell("salt-call state.shadow same --out=json", 0, &["\"same\": 3"]);
 
     // On the host, shadow mode finds the states whose dry runs differ between Saltern and Salt.
@@ -741,7 +742,7 @@ async fn a_reaction_in_python_runs_once_on_the_master() -> anyhow::Result<()> {
          for _ in $(seq 240); do \
            grep -qs job ran && grep -q plain ran && break; \
            sleep 1; \
-         done; saltern reactor history 'shop/*'; echo \"ran $(sort ran | xargs).\"",
+         done; saltern automation history 'shop/*'; echo \"ran $(sort ran | xargs).\"",
         cluster.fleet.masters[0].socket().display()
     );
     sandbox.assert_shell(&script, 0, &["local.cmd.run", "ran job shop/calls shop/plain."]);
@@ -753,7 +754,7 @@ fn check_events_from_python(check: &impl Fn(&str, i32, &[&str]) -> String) {
     check("run news.tell salt/key", 1, &["this minion is not allowed to send events with the tag"]);
     check("run state.apply news && run news.tell news/job", 0, &[]);
 
-    let watch = "timeout 100 saltern event watch --from 0.0 -o ndjson";
+    let watch = "timeout 100 saltern event follow --after 0.0 -o ndjson";
     let output = check(&format!("{watch} --tag 'news/*' --count 3"), 0, &[]);
     let events: Vec<Value> =
         output.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();

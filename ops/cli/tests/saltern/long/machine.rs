@@ -18,7 +18,7 @@ check: [file.file_exists: TMP/made, cmd.run: test ! -e TMP/kept -a ! -w /proc/sy
 check: [cmd.run: test -e TMP/kept -a ! -e TMP/made]
 -- kept";
     MinionSandbox::new("shadow: true", files).assert_shell(
-        "saltern state test --file-root salt; test -e kept -a ! -e made; rmdir tmp",
+        "saltern files test --file-root salt; test -e kept -a ! -e made; rmdir tmp",
         0,
         &["7 passed"],
     );

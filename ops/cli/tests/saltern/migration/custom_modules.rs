@@ -90,7 +90,7 @@ a: {module.run: [own.get: []]}
         let sandbox = sandbox("", &(module + tree));
 
         sandbox.assert_shell("salt-call state.apply", 1, &[name, "_modules/own.py", INSTALL_SALT]);
-        sandbox.assert_shell("saltern assess salt", 0, &[name, "_modules/own.py:"]);
+        sandbox.assert_shell("saltern migrate assess salt", 0, &[name, "_modules/own.py:"]);
 
         // A template would treat a missing grain as unset.
         sandbox.assert_shell("mv salt/_modules salt/_grains", 0, &[]);
@@ -158,11 +158,11 @@ def get():
     let sandbox = sandbox("", files);
     let finding = "_modules/disks.py:2: the execution function 'raid.list'";
 
-    sandbox.assert_shell("saltern assess salt", 0, &["Yes: every host", finding]);
+    sandbox.assert_shell("saltern migrate assess salt", 0, &["Yes: every host", finding]);
 
     sandbox.assert_shell("sed -i s/test.ping/disks.get/ salt/_modules/own.py", 0, &[]);
     sandbox.assert_shell(
-        "saltern assess salt; test ! -e ran",
+        "saltern migrate assess salt; test ! -e ran",
         0,
         &["Yes, with the bridge", finding],
     );

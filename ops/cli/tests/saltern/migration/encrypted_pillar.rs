@@ -35,7 +35,7 @@ fn sandbox(decrypt_pillar: &str) -> MinionSandbox {
 fn a_file_with_the_renderer_is_decrypted_or_fails_the_pillar() {
     let sandbox = sandbox("[]");
 
-    sandbox.assert_shell("saltern assess salt --pillar-root pillar", 0, &[YES]);
+    sandbox.assert_shell("saltern migrate assess salt --pillar-root pillar", 0, &[YES]);
     sandbox.assert_shell("salt-call state.apply && grep -x sesame out", 0, &[]);
 
     let expected = ["piped.sls:2: cannot decrypt a value", "check gpg_keydir"];

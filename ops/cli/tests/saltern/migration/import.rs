@@ -1,4 +1,4 @@
-//! Tests `saltern import` and `saltern-minion import` with the real programs.
+//! Tests `saltern migrate import` and `saltern-minion import` with the real programs.
 
 use super::sandbox::MinionSandbox;
 use saltern_config::{Config, Flags};
@@ -75,7 +75,8 @@ fn the_imported_minion_has_salts_id_grains_and_options() {
 fn the_imported_master_loads_and_every_loss_is_reported() {
     let sandbox = MinionSandbox::new("", SALT_FILES);
 
-    let line = "cp -a etc before; saltern import etc --output-dir out --salt-version 3006 -o json";
+    let line =
+        "cp -a etc before; saltern migrate import etc --output-dir out --salt-version 3006 -o json";
     let reports: Value = sandbox.assert_shell(line, 1, &[]).parse().expect("JSON");
 
     let keys = reports[0]["keys"].as_array().expect("keys");
@@ -113,7 +114,7 @@ fn import_replaces_no_configuration_unless_it_is_told_to() {
     let files =
         format!("{SALT_FILES}\n-- out/master.yaml\n# Only comments\n-- out/minion.yaml\nid: a");
     let sandbox = MinionSandbox::new("", &files);
-    let import = "saltern import etc --output-dir out";
+    let import = "saltern migrate import etc --output-dir out";
 
     sandbox.assert_shell(&format!("{import} --dry-run"), 1, &["Would write out/master.yaml"]);
     let refusal = "out/minion.yaml exists and has other content; pass --force to replace it";
@@ -137,7 +138,7 @@ fn import_explains_unusable_directories() {
         ("etc --output-dir etc/new", "is inside Salt's configuration; choose another one"),
         ("etc --output-dir minion.yaml", "cannot write the imported configuration to"),
     ] {
-        sandbox.assert_shell(&format!("saltern import {arguments}"), 78, &[expected]);
+        sandbox.assert_shell(&format!("saltern migrate import {arguments}"), 78, &[expected]);
     }
 }
 
@@ -146,7 +147,7 @@ fn the_lost_tokens_for_vault_are_reported() {
     let sandbox =
         MinionSandbox::new("", "\n-- etc/master\npeer_run: {'.*': [vault.generate_token]}");
 
-    let line = "saltern import etc --output-dir out --dry-run";
+    let line = "saltern migrate import etc --output-dir out --dry-run";
 
     sandbox.assert_shell(
         line,

@@ -1,4 +1,5 @@
-//! Tests `saltern assess --salt-config`, which assesses everything that Salt's files describe.
+//! Tests `saltern migrate assess --salt-config`, which assesses everything that Salt's files
+//! describe.
 
 use super::sandbox::MinionSandbox;
 use super::verdict::{BRIDGE, NO, UNKNOWN, YES};
@@ -42,7 +43,7 @@ git -C states checkout -qb dev
 printf 'include: [vendor.nginx]\\nextra: raid.present\\n' > states/salt/extra.sls
 commit states";
 
-const ASSESS: &str = "saltern assess --salt-config etc --grains grains.yaml";
+const ASSESS: &str = "saltern migrate assess --salt-config etc --grains grains.yaml";
 
 #[test]
 fn all_environments_remotes_and_options_of_a_master_are_assessed() {
@@ -52,7 +53,7 @@ fn all_environments_remotes_and_options_of_a_master_are_assessed() {
     let expected =
         ["1 host and 5 SLS files", "dev:extra.sls:2: the state function 'raid.present'", BRIDGE];
     sandbox.assert_shell(ASSESS, 0, &expected);
-    sandbox.assert_shell(&format!("{ASSESS} --saltenv base"), 0, &[YES]);
+    sandbox.assert_shell(&format!("{ASSESS} --env base"), 0, &[YES]);
 
     // A lost key counts against the hosts only if it changes their states or their pillar.
     sandbox.write("\n-- etc/master.d/a.conf\ntimeout: 9\nfips_mode: true");
@@ -84,7 +85,7 @@ base: {'*': [sum]}
 sum: {{ pillar.one + pillar.two }}",
     );
 
-    let line = format!("{ASSESS} --saltenv base");
+    let line = format!("{ASSESS} --env base");
     sandbox.assert_shell(&format!(". ./setup; {line}"), 1, &["pillar:sum.sls:1"]);
     sandbox.write("\n-- etc/master.d/b.conf\next_pillar_first: true");
     sandbox.assert_shell(&line, 0, &[YES]);
@@ -105,7 +106,7 @@ prod: {'G@role:web': [a]}
 {{ grains.role }}: test.nop";
     let sandbox = MinionSandbox::new("", files);
 
-    let line = "saltern assess --salt-config etc";
+    let line = "saltern migrate assess --salt-config etc";
     sandbox.assert_shell(line, 0, &["1 SLS file", YES]);
 
     sandbox.write("\n-- etc/minion.d/a.conf\nbeacons: {status: [netdev: [all]]}");
@@ -114,7 +115,11 @@ prod: {'G@role:web': [a]}
         sandbox.write(&format!("\n-- etc/minion.d/a.conf\n{source}"));
         sandbox.assert_shell(line, 1, &["a.conf:1: ", "a minion without masters reads", NO]);
     }
-    sandbox.assert_shell("saltern assess --salt-config prod", 78, &["has no configuration"]);
+    sandbox.assert_shell(
+        "saltern migrate assess --salt-config prod",
+        78,
+        &["has no configuration"],
+    );
 }
 
 #[test]
@@ -135,7 +140,11 @@ base: {'*': [nginx, site]}
 site-{{ pillar.one }}: test.nop",
     );
 
-    sandbox.assert_shell(". ./setup; saltern assess --salt-config own", 0, &["2 SLS files", YES]);
+    sandbox.assert_shell(
+        ". ./setup; saltern migrate assess --salt-config own",
+        0,
+        &["2 SLS files", YES],
+    );
 }
 
 /// A master whose state tree also holds its pillar, its reactions and a broken file.
@@ -187,8 +196,8 @@ fn a_host_that_needs_what_masters_do_not_publish_is_refused() {
         sandbox.assert_shell(ASSESS, 1, &["data is not published", NO]);
     }
 
-    let line =
-        "mkdir -p all/salt; cp ops/*.sls all/salt; saltern assess all/salt --pillar-root all";
+    let line = "mkdir -p all/salt; cp ops/*.sls all/salt; \
+                saltern migrate assess all/salt --pillar-root all";
     sandbox.assert_shell(line, 1, &["masters do not publish this tree", NO]);
 }
 

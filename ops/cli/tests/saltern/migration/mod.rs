@@ -1,6 +1,6 @@
 //! Tests the support for migrating from Salt, as far as stock Salt is not needed: the errors for
-//! trees that need the bridge to Salt's Python, `saltern assess`, `saltern state test`, and the
-//! restrictions of shadow mode.
+//! trees that need the bridge to Salt's Python, `saltern migrate assess`, `saltern files test`,
+//! and the restrictions of shadow mode.
 
 mod custom_modules;
 mod encrypted_pillar;
@@ -147,9 +147,9 @@ def ping(): pass";
     }
 }
 
-/// Checks `saltern assess`, which tells whether a Salt tree can move to Saltern. A tree may need
-/// the bridge, which hands Python code to an installed Salt, or shadow mode, which compares dry
-/// runs with Salt's on a host.
+/// Checks `saltern migrate assess`, which tells whether a Salt tree can move to Saltern. A tree may
+/// need the bridge, which hands Python code to an installed Salt, or shadow mode, which compares
+/// dry runs with Salt's on a host.
 ///
 /// `assert_shell` takes a shell line, its expected exit code and parts of its expected output.
 #[test]
@@ -169,8 +169,12 @@ fn assess_lists_every_finding_and_ends_with_a_verdict() {
         "objects.sls:1: only stock Salt can render the rest of this file; pass --against-salt",
     ];
 
-    sandbox.assert_shell("saltern assess salt --pillar-root pillar", 1, &expected);
-    sandbox.assert_shell("rm salt/*.sls; saltern assess salt --pillar-root pillar", 0, &[BRIDGE]);
+    sandbox.assert_shell("saltern migrate assess salt --pillar-root pillar", 1, &expected);
+    sandbox.assert_shell(
+        "rm salt/*.sls; saltern migrate assess salt --pillar-root pillar",
+        0,
+        &[BRIDGE],
+    );
 
     // Add three small trees: one with only built-in features, one whose template runs a command,
     // and one that needs Salt's daemons.
@@ -196,14 +200,14 @@ b: {module.run: [saltutil.regen_keys: []]}
     );
 
     // The broken include in `plain` is found only with grains that reach its branch.
-    sandbox.assert_shell("saltern assess plain", 0, &["a.sls:1: aggregate", YES]);
+    sandbox.assert_shell("saltern migrate assess plain", 0, &["a.sls:1: aggregate", YES]);
     sandbox.assert_shell(
-        "saltern assess plain --grains grains.yaml",
+        "saltern migrate assess plain --grains grains.yaml",
         1,
         &["Refused\n  on db-1\n    a.sls:3:", NO],
     );
     sandbox.assert_shell(
-        "saltern assess asks",
+        "saltern migrate assess asks",
         1,
         &["b.sls:1: cmd.run: this function is not run during an offline check", UNKNOWN],
     );
@@ -212,17 +216,21 @@ b: {module.run: [saltutil.regen_keys: []]}
         "'saltutil.regen_keys' is not available to states",
         "custom modules in _matchers are not supported",
     ];
-    sandbox.assert_shell("saltern assess daemons", 1, &expected);
+    sandbox.assert_shell("saltern migrate assess daemons", 1, &expected);
 
     // Invalid input has its own exit codes (64: bad argument, 2: nothing to assess, 66: missing
     // file), and no assessment ran or wrote anything.
     sandbox.assert_shell(
-        "saltern assess plain --grains minion.yaml",
+        "saltern migrate assess plain --grains minion.yaml",
         64,
         &["minion 'id' is not a mapping of grains"],
     );
-    sandbox.assert_shell("saltern assess tmp", 2, &["no SLS files found in the state tree"]);
-    sandbox.assert_shell("saltern assess absent", 66, &["absent: No such file"]);
+    sandbox.assert_shell(
+        "saltern migrate assess tmp",
+        2,
+        &["no SLS files found in the state tree"],
+    );
+    sandbox.assert_shell("saltern migrate assess absent", 66, &["absent: No such file"]);
     sandbox.assert_shell("test ! -e ran -a ! -e out -a ! -e data", 0, &[]);
 }
 
@@ -239,7 +247,11 @@ deploy: {local.test.ping: [tgt: web-1]}
 
     let sandbox = MinionSandbox::new("", files);
 
-    sandbox.assert_shell("saltern assess hooks", 0, &["has no signature; remove the check"]);
+    sandbox.assert_shell(
+        "saltern migrate assess hooks",
+        0,
+        &["has no signature; remove the check"],
+    );
 }
 
 #[test]
@@ -285,7 +297,7 @@ a:
         "deploy.sls:8: masters run no states or commands for an orchestration",
         "deploy.sls:11: the runner own.report is not built in; masters run it in Python",
     ];
-    sandbox.assert_shell("saltern assess good --strict", 0, &expected);
+    sandbox.assert_shell("saltern migrate assess good --strict", 0, &expected);
 
     let expected = [
         "remote.sls:2: masters run no states or commands for an orchestration",
@@ -294,12 +306,12 @@ a:
         "asks.sls:2: a template can call only the built-in runners that read or open a job, and \
          not own.select",
     ];
-    sandbox.assert_shell("saltern assess bad", 0, &expected);
-    sandbox.assert_shell("saltern assess bad --strict", 1, &expected);
+    sandbox.assert_shell("saltern migrate assess bad", 0, &expected);
+    sandbox.assert_shell("saltern migrate assess bad --strict", 1, &expected);
 }
 
-/// Checks that `saltern assess`, which tells whether a Salt tree can move to Saltern, is safe on an
-/// untrusted tree and names the parts that it could not check.
+/// Checks that `saltern migrate assess`, which tells whether a Salt tree can move to Saltern, is
+/// safe on an untrusted tree and names the parts that it could not check.
 ///
 /// `assert_shell` takes a shell line, its expected exit code and parts of its expected output.
 #[test]
@@ -338,7 +350,7 @@ db-2: {}";
         "git.ls_remote: this function is not run during an offline check",
     ];
     sandbox.assert_shell(
-        "chmod +x hostile/pip; saltern assess hostile || test ! -e ran",
+        "chmod +x hostile/pip; saltern migrate assess hostile || test ! -e ran",
         0,
         &expected,
     );
@@ -351,17 +363,17 @@ db-2: {}";
         "pillar:a.sls:2: the execution function 'user.list_users'",
     ];
 
-    sandbox.assert_shell("saltern assess salt --pillar-root pillar", 1, &expected);
-    sandbox.assert_shell("saltern assess salt", 1, &["top.sls: no highstate was checked"]);
+    sandbox.assert_shell("saltern migrate assess salt --pillar-root pillar", 1, &expected);
+    sandbox.assert_shell("saltern migrate assess salt", 1, &["top.sls: no highstate was checked"]);
 
     // With grains, it also finds other environments and branches for particular minions.
     sandbox.assert_shell(
-        "saltern assess salt --grains grains.yaml",
+        "saltern migrate assess salt --grains grains.yaml",
         1,
         &["top.sls:2: the environment 'prod'", "a.sls:3: state 'b'"],
     );
     sandbox.assert_shell(
-        "saltern assess salt --grains grains.yaml --saltenv prod",
+        "saltern migrate assess salt --grains grains.yaml --env prod",
         1,
         &["top.sls:2: No matching sls"],
     );
@@ -388,7 +400,7 @@ schedule: {volumes: {function: lvm.version, days: 1}, typo: {function: test.ping
         "pillar:top.sls: the function 'lvm.version' of the schedule 'volumes'",
         "pillar:top.sls: the schedule \"typo\" does not run: the key `dais`",
     ];
-    sandbox.assert_shell("saltern assess salt --pillar-root pillar", 1, &expected);
+    sandbox.assert_shell("saltern migrate assess salt --pillar-root pillar", 1, &expected);
 }
 
 /// Starts a web server that responds with 503 to its first connection and with 200 afterwards.
@@ -408,7 +420,7 @@ fn start_initially_unready_server() -> u16 {
     port
 }
 
-/// Checks `saltern state test`, which runs the `.test.yaml` file next to an SLS. Such a file says
+/// Checks `saltern files test`, which runs the `.test.yaml` file next to an SLS. Such a file says
 /// what must be rendered, that a second apply changes nothing, and what must hold afterwards.
 ///
 /// `assert_shell` takes a shell line, its expected exit code and parts of its expected output.
@@ -449,15 +461,15 @@ render: {}";
 
     // The good test passes. With `--render-only` it applies nothing.
     sandbox.assert_shell(
-        "saltern state test good --file-root salt --render-only; test ! -e conf",
+        "saltern files test good --file-root salt --render-only; test ! -e conf",
         0,
         &["5 passed, 0 failed, 5 skipped"],
     );
-    sandbox.assert_shell("cd salt; saltern state test good --here", 0, &["10 passed, 0 failed"]);
+    sandbox.assert_shell("cd salt; saltern files test good --here", 0, &["10 passed, 0 failed"]);
 
     // The bad test fails nine checks, which also appear in the JUnit report.
     sandbox.assert_shell(
-        "cd salt; saltern state test bad --here --junit ../report",
+        "cd salt; saltern files test bad --here --junit ../report",
         1,
         &["2 passed, 9 failed", "bad.sls:1: true: Command"],
     );
@@ -470,8 +482,8 @@ render: {}";
     // Malformed, empty and orphaned test files fail, and so does a tree without tests.
     let expected =
         ["unknown field `rendre`", "has no expectations", "No matching sls", "0 passed, 4 failed"];
-    sandbox.assert_shell("cd salt; saltern state test typo empty alone absent", 1, &expected);
-    sandbox.assert_shell("cd tmp; saltern state test", 2, &["no state tests found"]);
+    sandbox.assert_shell("cd salt; saltern files test typo empty alone absent", 1, &expected);
+    sandbox.assert_shell("cd tmp; saltern files test", 2, &["no state tests found"]);
 
     // `state.check` runs the same checks on a minion, and detects drift.
     sandbox.assert_shell("salt-call state.check good", 0, &["good/init.test.yaml: port.open"]);
@@ -538,7 +550,7 @@ check: [cmd.run: {args: [cat TMP/port], equals: 80}]
 -- salt/compose.test.yml";
     let sandbox = MinionSandbox::new("", files);
     sandbox.assert_shell(
-        "cd salt; saltern state test --here",
+        "cd salt; saltern files test --here",
         1,
         &["slip.test.yml", "rename the file", "3 passed, 1 failed"],
     );
@@ -573,7 +585,7 @@ fn shadow_mode_allows_only_read_only_functions() {
         &["Result: None"],
     );
     sandbox.assert_shell(
-        "saltern state test --here",
+        "saltern files test --here",
         78,
         &["--here: it would change this host, whose minion has `shadow: true`"],
     );

@@ -1,4 +1,5 @@
-//! Tests that `saltern assess` says yes of a host if and only if it will behave as under Salt.
+//! Tests that `saltern migrate assess` says yes of a host if and only if it will behave as under
+//! Salt.
 
 use super::sandbox::MinionSandbox;
 
@@ -7,7 +8,7 @@ pub const BRIDGE: &str = "Yes, with the bridge: ";
 pub const UNKNOWN: &str = "Cannot tell here: ";
 pub const NO: &str = "\nNo: ";
 
-const ASSESS: &str = "saltern assess salt --pillar-root pillar --grains grains.yaml";
+const ASSESS: &str = "saltern migrate assess salt --pillar-root pillar --grains grains.yaml";
 
 /// Assesses a tree whose top files assign `a.sls`, for the minion `h` with these `grains`. `sls` is
 /// the text of the state file, which further `-- PATH` lines may follow. Asserts that the report
@@ -178,15 +179,13 @@ fn a_function_that_lacks_the_system_or_an_argument_needs_the_bridge() {
 
 #[test]
 fn a_system_without_a_minion_is_refused() {
-    for (grains, system) in [
-        ("{os_family: Windows, kernel: Windows}", "Windows"),
-        ("{kernel: Darwin}", "Darwin"),
-        ("{os: Debian, osmajorrelease: 11}", "Debian 11, whose glibc is too old"),
-    ] {
+    for (grains, system) in
+        [("{os_family: Windows, kernel: Windows}", "Windows"), ("{kernel: Darwin}", "Darwin")]
+    {
         let finding = format!("grains:os: saltern-minion does not run on {system}; keep");
         assess("vim: pkg.installed", grains, NO, &[&finding]);
     }
-    assess("vim: pkg.installed", "{os: Debian, osmajorrelease: 12}", YES, &[]);
+    assess("vim: pkg.installed", "{os: Debian, osmajorrelease: 11}", YES, &[]);
 }
 
 #[test]

@@ -92,7 +92,7 @@ fn cases(jid: &str) -> Vec<ErrorCase<'_>> {
             (INVALID, "invalid", "specify a number of milliseconds, at least 1"),
         ),
         (
-            "GET /v1/keys?revision=99999999",
+            "GET /v1/keys?log_index=99999999",
             &["saltern-deadline-ms: 200"],
             no_body(),
             (429, "busy", "and did not reach the requested log index 99999999"),

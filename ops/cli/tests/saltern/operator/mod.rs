@@ -91,11 +91,14 @@ async fn operator_commands_work_on_a_real_cluster() -> anyhow::Result<()> {
 }
 
 /// Runs `saltern` against the test cluster and fails unless it exits with `code`. The exit code of
-/// `saltern doctor` is not checked.
+/// `saltern doctor` is not checked, and `saltern status` may also exit with 1.
 fn run_expecting(env: &OperatorCluster, code: i32, arguments: &[&str]) -> anyhow::Result<Output> {
     let output = env.saltern(arguments)?;
-    // `doctor` may rightly complain about a machine that is busy with tests.
-    if arguments[0] != "doctor" && output.status.code() != Some(code) {
+
+    // Both may rightly complain about a machine that is busy with tests.
+    let may_complain =
+        arguments[0] == "doctor" || (arguments[0] == "status" && output.status.code() == Some(1));
+    if !may_complain && output.status.code() != Some(code) {
         bail!("saltern {}: not {code} but {}", arguments.join(" "), describe_output(&output));
     }
     Ok(output)
@@ -109,7 +112,7 @@ fn parse_stdout(output: &Output) -> anyhow::Result<Value> {
 /// that every schema is covered. Returns the jid of a job that it ran, for later checks.
 fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
     let dir = env.cluster.fleet.masters[0].dir.join("schema");
-    run_expecting(env, 0, &["schemas", &dir.display().to_string()])?;
+    run_expecting(env, 0, &["generate", "schemas", &dir.display().to_string()])?;
 
     // Create something for every command to show: a job, a backup, an enrolment token, pillar
     // files, reports of fault drills and a state tree.
@@ -122,10 +125,10 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
     let bundle = env.cluster.fleet.masters[0].dir.join("bundle.tar");
     let bundle = bundle.display().to_string();
     let archive = env.cluster.fleet.masters[0].dir.join("archive").display().to_string();
-    run_expecting(env, 0, &["snapshot", "save", &archive])?;
+    run_expecting(env, 0, &["backup", "save", &archive])?;
     let data = env.cluster.fleet.masters[0].data().display().to_string();
-    run_expecting(env, 0, &["enrolment", "token", "new-*"])?;
-    run_expecting(env, 0, &["command", "save", "ping", "*", "test.ping", "-b", "1"])?;
+    run_expecting(env, 0, &["key", "enrolment", "token", "new-*"])?;
+    run_expecting(env, 0, &["job", "saved", "create", "ping", "*", "test.ping", "-b", "1"])?;
     let pillar = tempfile::tempdir()?;
     std::fs::write(pillar.path().join("top.sls"), "base: {'*': [web]}")?;
     std::fs::write(pillar.path().join("web.sls"), "port: 80")?;
@@ -166,38 +169,43 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
     let commands: Vec<(&str, Vec<&str>)> = vec![
         ("run", vec!["run", "*", "test.ping"]),
         ("plan", vec!["plan", "*", "absent"]),
-        ("enrolment-list", vec!["enrolment", "list"]),
-        ("assess", vec!["assess", &states]),
-        ("state-test", vec!["state", "test", "--file-root", &states]),
+        ("key-enrolment-list", vec!["key", "enrolment", "list"]),
+        ("migrate-assess", vec!["migrate", "assess", &states]),
+        ("files-test", vec!["files", "test", "--file-root", &states]),
         ("files-push", vec!["files", "push", "--pillar", pillar.path().to_str().context("UTF-8")?]),
-        ("preview", vec!["preview", "base", "--from-cluster", "pillar"]),
+        ("plan-branch", vec!["plan", "--branch", "base", "--from-cluster", "pillar"]),
         ("files-environments", vec!["files", "environments"]),
         ("files-list", vec!["files", "list", "--pillar"]),
         ("files-diff", vec!["files", "diff", "--pillar"]),
         ("files-log", vec!["files", "log", "--pillar"]),
-        ("import", vec!["import", &salt_dir, "--dry-run"]),
-        ("import-keys", vec!["import", &salt_dir, "--role", "keys", "--dry-run"]),
+        ("migrate-import", vec!["migrate", "import", &salt_dir, "--dry-run"]),
+        (
+            "migrate-import-keys",
+            vec!["migrate", "import", &salt_dir, "--role", "keys", "--dry-run"],
+        ),
         ("freeze", freeze.to_vec()),
-        ("freezes", vec!["freezes"]),
+        ("status", vec!["status"]),
+        ("status", vec!["status", "minion-1"]),
         ("unfreeze", vec!["unfreeze", "minion-1"]),
         ("rollout-list", vec!["rollout", "list"]),
-        ("rollout-preview", vec!["rollout", "start", &plan, "--dry-run"]),
+        ("apply-waves-dry-run", vec!["apply", &plan, "--waves", "--dry-run"]),
+        ("apply", vec!["apply", &plan, "-t", "120"]),
         ("rollout-show", vec!["rollout", "show", &rollout]),
         ("rollout-show", vec!["rollout", "follow", &rollout]),
         ("key-list", vec!["key", "list"]),
         ("key-show", vec!["key", "show", "*"]),
         ("job-list", vec!["job", "list"]),
-        ("job-active", vec!["job", "active"]),
+        ("job-list", vec!["job", "list", "--active"]),
         ("job-show", vec!["job", "show", &jid]),
         ("job-why", vec!["job", "why", &jid]),
         ("job-why-minion", vec!["job", "why", &jid, "minion-1"]),
-        ("mine-get", vec!["mine", "get", "*", "test.ping"]),
-        ("minion-adopt", vec!["minion", "adopt", "minion-1"]),
-        ("minion-binaries", vec!["minion", "binaries", "upload", "/bin/sh"]),
-        ("minion-binaries", vec!["minion", "binaries"]),
+        ("minion-mine", vec!["minion", "mine", "*", "test.ping"]),
+        ("migrate-adopt", vec!["migrate", "adopt", "minion-1"]),
+        ("minion-binaries-list", vec!["minion", "binaries", "upload", "/bin/sh"]),
+        ("minion-binaries-list", vec!["minion", "binaries", "list"]),
         ("minion-grain-changes", vec!["minion", "grain-changes", "minion-1"]),
         ("minion-install", vec!["minion", "install", "a@b", "--ssh-option", "ProxyCommand=false"]),
-        ("minion-inventory", vec!["minion", "inventory", "--grains", "os"]),
+        ("minion-list", vec!["minion", "list", "--grains", "os"]),
         ("minion-revisions", vec!["minion", "revisions"]),
         ("minion-runs", vec!["minion", "runs", "minion-1"]),
         ("minion-list", vec!["minion", "list"]),
@@ -208,12 +216,13 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         ("stats-top", vec!["stats", "--top", "memory"]),
         ("cluster-status", vec!["cluster", "status"]),
         ("cluster-forecast", vec!["cluster", "forecast", "--lose", "master-2"]),
-        ("command-list", vec!["command", "list"]),
+        ("job-saved-list", vec!["job", "saved", "list"]),
         ("config-get", vec!["config", "get"]),
         ("pillar-explain", vec!["pillar", "explain", "minion-1", "port"]),
         ("secret-list", vec!["secret", "list"]),
         ("access-export", vec!["access", "export"]),
         ("access-check", vec!["access", "check", "ldap", "a", "--file", &access]),
+        ("access-push", vec!["access", "push", &access, "--dry-run"]),
         ("token-list", vec!["token", "list"]),
         ("token-whoami", vec!["token", "whoami"]),
         ("audit", vec!["audit"]),
@@ -222,33 +231,36 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         ("cluster-join-token", vec!["cluster", "join-token"]),
         ("cluster-change", vec!["cluster", "drain", "master-3", "--dry-run"]),
         ("minion-move", vec!["minion", "move", "minion-1", "--to", "master-1"]),
-        ("snapshot-inspect", vec!["snapshot", "inspect", &archive]),
-        ("snapshot-inspect", vec!["snapshot", "verify", &archive]),
+        ("backup-show", vec!["backup", "show", &archive]),
+        ("backup-show", vec!["backup", "verify", &archive]),
         ("event-send", vec!["event", "send", "deploy/finished", "version=2"]),
         ("event-list", vec!["event", "list"]),
-        ("webhook-create", vec!["webhook", "create", "ci", "--kind", "bearer", "--replace"]),
-        ("webhook-list", vec!["webhook", "list"]),
-        ("event-watch", vec!["event", "watch", "--from", "1.0", "--count", "1"]),
+        (
+            "event-webhook-create",
+            vec!["event", "webhook", "create", "ci", "--kind", "bearer", "--replace"],
+        ),
+        ("event-webhook-list", vec!["event", "webhook", "list"]),
+        ("event-follow", vec!["event", "follow", "--after", "1.0", "--count", "1"]),
         ("event-why", vec!["event", "why", &event]),
         ("automation-push", vec!["automation", "push", &rules, "--force", "--dry-run"]),
         ("automation-list", vec!["automation", "list"]),
         ("automation-show", vec!["automation", "show", "broken"]),
-        ("reactor-list", vec!["reactor", "list"]),
-        ("reactor-history", vec!["reactor", "history", "broken"]),
-        ("reactor-try", vec!["reactor", "try"]),
-        ("reactor-retry", vec!["reactor", "retry", "broken", &event]),
-        ("schedule-run", vec!["schedule", "run", "daily"]),
-        ("schedule-list", vec!["schedule", "list"]),
-        ("schedule-show", vec!["schedule", "show", "daily"]),
-        ("schedule-history", vec!["schedule", "history", "daily"]),
-        ("schedule-list-minions", vec!["schedule", "list", "--minions", "minion-1"]),
-        ("beacon-list", vec!["beacon", "list", "minion-1"]),
-        ("returner-list", vec!["returner", "list"]),
-        ("returner-show", vec!["returner", "show", "pgjsonb"]),
+        ("automation-list", vec!["automation", "list", "--kind", "rule"]),
+        ("automation-history", vec!["automation", "history", "broken"]),
+        ("automation-try", vec!["automation", "try"]),
+        ("automation-retry", vec!["automation", "retry", "broken", &event]),
+        ("automation-run", vec!["automation", "run", "daily"]),
+        ("automation-list", vec!["automation", "list", "--kind", "schedule"]),
+        ("automation-show", vec!["automation", "show", "daily"]),
+        ("automation-history", vec!["automation", "history", "daily"]),
+        ("automation-list-minions", vec!["automation", "list", "--kind", "schedule", "minion-1"]),
+        ("automation-list-minions", vec!["automation", "list", "--kind", "beacon", "minion-1"]),
+        ("automation-list", vec!["automation", "list", "--kind", "returner"]),
+        ("automation-show", vec!["automation", "show", "pgjsonb"]),
         ("orchestration-list", vec!["orchestration", "list"]),
         ("orchestration-show", vec!["orchestration", "show", &orchestration]),
-        ("peer-list", vec!["peer", "list"]),
-        ("window-list", vec!["window", "list"]),
+        ("automation-list-peer", vec!["automation", "list", "--kind", "peer"]),
+        ("automation-list-window", vec!["automation", "list", "--kind", "window"]),
         ("ssh-run", [&["ssh", "run"], &closed_port[..], &["test.ping"]].concat()),
         ("ssh-plan", [&["ssh", "plan"], &closed_port[..]].concat()),
         ("drill-list", vec!["drill", "list"]),
@@ -256,22 +268,22 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         ("drill-report", vec!["drill", "report", "--reports", &reports]),
         ("drill-run", vec!["drill", "report", "latest", "--reports", &reports]),
         ("doctor", vec!["doctor", "--no-local"]),
-        ("debug-bundle", vec!["debug", "bundle", &bundle, "--data-dir", &data]),
-        ("gateway-init", vec!["gateway", "init"]),
-        ("gateway-status", vec!["gateway", "status"]),
+        ("doctor-bundle", vec!["doctor", "--bundle", &bundle, "--data-dir", &data]),
+        ("cluster-gateway-init", vec!["cluster", "gateway", "init"]),
+        ("cluster-gateway-status", vec!["cluster", "gateway", "status"]),
     ];
 
     // Some commands print a valid document but exit with another code than 0. The plan is for a
     // missing SLS, and the mine is empty.
     let code = |name: &str| match name {
         "plan" => 1,
-        "mine-get" => 2,
+        "minion-mine" => 2,
         // The login fails.
         "minion-install" => 1,
         // No SSH server listens on that port.
         "ssh-attach" | "ssh-run" | "ssh-plan" => 1,
         // The rule's reaction file is missing.
-        "reactor-try" | "reactor-retry" => 1,
+        "automation-try" | "automation-retry" => 1,
         // Drills are disabled on this cluster, and the plan reports that.
         "drill-plan" => 2,
         _ => 0,
@@ -289,7 +301,7 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
 
         let document = parse_stdout(&run_in("json")?)?;
         schema::validate(&schema, &[document])?;
-        if *name == "debug-bundle" {
+        if *name == "doctor-bundle" {
             continue;
         }
 
@@ -319,10 +331,9 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         anyhow::ensure!(is_covered, "no command's output was validated against {name}");
     }
 
-    // `--as-of` wraps the document in an object with the Raft log index (`revision`) that it
-    // reflects.
+    // `--as-of` wraps the document in an object with the log index that it reflects.
     let stamped = parse_stdout(&run_expecting(env, 0, &["key", "list", "-o", "json", "--as-of"])?)?;
-    assert!(stamped["revision"].is_u64() && stamped["value"].is_array(), "{stamped:#}");
+    assert!(stamped["log_index"].is_u64() && stamped["value"].is_array(), "{stamped:#}");
     Ok(jid)
 }
 
@@ -339,7 +350,7 @@ fn finish_a_rollout(env: &OperatorCluster) -> anyhow::Result<(String, String)> {
         document[field].as_str().map(str::to_owned).with_context(|| format!("{document}"))
     };
     let plan = || text_of(&["plan", "*", "idle", "saltenv=rollout", "-o", "json"], "plan");
-    let rollout = text_of(&["rollout", "start", &plan()?, "--yes", "-o", "json"], "id")?;
+    let rollout = text_of(&["apply", &plan()?, "--waves", "--yes", "-o", "json"], "id")?;
     Ok((plan()?, rollout))
 }
 
@@ -360,7 +371,7 @@ windows: {night: {cron: '0 2 * * *', hours: 3}}
     run_expecting(env, 0, &["event", "send", "broken"])?;
 
     for _ in 0..POLLS_MAX {
-        let history = run_expecting(env, 0, &["reactor", "history", "broken", "-o", "json"])?;
+        let history = run_expecting(env, 0, &["automation", "history", "broken", "-o", "json"])?;
         if let Some(event) = parse_stdout(&history)?[0]["event"].as_str() {
             return Ok(event.to_owned());
         }

@@ -15,11 +15,8 @@ use std::process::{Command, Output};
 const RUNNABLE_PREFIXES: &[&str] = &[
     "saltern automation export",
     "saltern automation list",
-    "saltern freezes",
-    "saltern reactor list",
+    "saltern status",
     "saltern orchestration list",
-    "saltern schedule list",
-    "saltern returner list",
     "saltern rollout list",
     "saltern cluster status",
     "saltern cluster forecast",
@@ -29,7 +26,6 @@ const RUNNABLE_PREFIXES: &[&str] = &[
     "saltern cluster drain",
     "saltern cluster undrain",
     "saltern doctor",
-    "saltern minion inventory",
     "saltern minion list",
     "saltern minion runs",
     "saltern minion show",
@@ -41,7 +37,7 @@ const RUNNABLE_PREFIXES: &[&str] = &[
     "saltern job list",
     "saltern config get",
     "saltern config set",
-    "saltern snapshot",
+    "saltern backup",
     "saltern run",
     "saltern-master restore",
     "saltern-master check",
@@ -161,10 +157,11 @@ impl<'a> RunbookShell<'a> {
 
 /// Returns whether a runbook command worked, judging by its exit code.
 ///
-/// Some queries also work if they exit with 1 or 2: `doctor` on a busy machine, the forecast of a
-/// loss, and an empty list.
+/// Some queries also work if they exit with 1 or 2: `status` and `doctor` on a busy machine, the
+/// forecast of a loss, and an empty list.
 fn exited_acceptably(command: &str, code: Option<i32>) -> bool {
     let queries = [
+        "saltern status",
         "saltern doctor",
         "saltern cluster forecast",
         "saltern minion list",

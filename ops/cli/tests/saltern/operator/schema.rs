@@ -7,7 +7,8 @@ use std::process::Command;
 #[test]
 fn validation_rejects_documents_that_do_not_match() -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
-    Command::new(env!("CARGO_BIN_EXE_saltern")).arg("schemas").arg(dir.path()).output()?;
+    let mut generate = Command::new(env!("CARGO_BIN_EXE_saltern"));
+    generate.args(["generate", "schemas"]).arg(dir.path()).output()?;
     let check = |line: serde_json::Value| validate(&dir.path().join("run.line.json"), &[line]);
     check(json!({ "minion": "web-1", "missing": "not connected" }))?;
     assert!(

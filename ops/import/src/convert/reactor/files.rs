@@ -53,7 +53,7 @@ impl MasterConverter<'_> {
         for sample in &rule.samples {
             differences.push(match sample.kind.map(|kind| kind.tag) {
                 _ if sample.tag.starts_with(HOOK_PREFIX) => {
-                    "each sender needs a token, or a webhook from `saltern webhook create`"
+                    "each sender needs a token, or a webhook from `saltern event webhook create`"
                 }
                 None if sample.tag.starts_with("salt/") => {
                     "a minion can send such a tag only once it is in the setting \
@@ -146,7 +146,7 @@ impl MasterConverter<'_> {
 
         let (class, consequence) = if url.is_some() && self.converter.has_backend("gitfs") {
             let consequence = "the import does not read files in git; check it with `saltern \
-                               reactor try`, and add any keys and URLs to the rule's `allow`";
+                               automation try`, and add any keys and URLs to the rule's `allow`";
             (Class::Unchecked, consequence)
         } else if has_directory {
             (Class::Ignored, "there is no such file, so it was left out of its rule")

@@ -157,7 +157,9 @@ impl Trial<'_> {
         plain: &Calls,
         outcome: &mut Outcome,
     ) {
-        let refusal = |message: &str| format!("some events are refused: {message}. {TRUST_DATA}");
+        let refusal = |message: &str| {
+            format!("some events are refused, as a sample event shows: {message}. {TRUST_DATA}")
+        };
         let calls = match self.render(source, tag, data) {
             _ if plain.is_empty() => return,
             Ok(calls) => calls,
@@ -306,7 +308,7 @@ impl Trial<'_> {
             });
             if !is_reached {
                 let text =
-                    "no sample event leads to this call; check it with `saltern reactor try`";
+                    "no sample event leads to this call; check it with `saltern automation try`";
                 outcome.note(line, Class::Unchecked, text);
             }
         }
@@ -413,7 +415,7 @@ fn without_location<'a>(message: &'a str, location: &SourceLocation) -> &'a str 
 
 fn not_tried(error: &Error) -> String {
     format!(
-        "this does not render for a sample event ({}); check it with `saltern reactor try`",
+        "this does not render for a sample event ({}); check it with `saltern automation try`",
         error.summary()
     )
 }

@@ -52,7 +52,7 @@ pub(super) async fn throughput(
     while postgres.sql(last_id)?.parse::<usize>()? < events {
         ensure!(
             clock.monotonic() < FLEET_TIMEOUT,
-            "the returner has not written all events; see `saltern returner show pgjsonb`"
+            "the returner has not written all events; see `saltern automation show pgjsonb`"
         );
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -92,6 +92,6 @@ async fn log_index(cluster: &Cluster) -> anyhow::Result<u64> {
         .client(0)
         .send(ListJobs.query(&JobListQuery { limit: Some(1), ..JobListQuery::default() }))
         .await?
-        .revision
+        .log_index
         .0)
 }

@@ -1,9 +1,10 @@
 //! The same stock minions under three of our masters and, with `--peers`, under Salt's own.
 //!
-//! The minions have the configuration that `saltern gateway minion-config` prints, and differ only
-//! in the addresses of their masters. Processor time covers every process of the masters, but not
-//! the command line. A few minions on one machine make the masters wait for most of the time, so it
-//! is given with and without the cost of that waiting, which does not grow with the highstates.
+//! The minions have the configuration that `saltern cluster gateway minion-config` prints, and
+//! differ only in the addresses of their masters. Processor time covers every process of the
+//! masters, but not the command line. A few minions on one machine make the masters wait for most
+//! of the time, so it is given with and without the cost of that waiting, which does not grow with
+//! the highstates.
 
 use super::{Arguments, goals};
 use crate::figure::Figure;
@@ -131,13 +132,13 @@ impl Workload<'_> {
             command.args(arguments).current_dir(self.dir);
             command
         };
-        output_of(&mut saltern(0, &["gateway", "init"]))?;
+        output_of(&mut saltern(0, &["cluster", "gateway", "init"]))?;
         output_of(&mut saltern(0, &["files", "push", "files"]))?;
         output_of(&mut saltern(0, &["files", "push", "pillar", "--pillar"]))?;
 
         let count = self.minions.len();
         eprintln!("… {count} stock minions");
-        let config = output_of(&mut saltern(0, &["gateway", "minion-config"]))?;
+        let config = output_of(&mut saltern(0, &["cluster", "gateway", "minion-config"]))?;
         for minion in &mut self.minions {
             fs::create_dir_all(minion.dir.join("minion.d"))?;
             fs::write(minion.dir.join("minion.d/saltern.conf"), &config)?;

@@ -4,7 +4,7 @@
 //!   highstate ── what a highstate without changes costs the masters
 //!   writes    ── small writes through the API, with the same client against etcd
 //!   history   ── lists of jobs with a million stored returns
-//!   preview   ── `saltern preview` for a large fleet
+//!   preview   ── `saltern plan --branch` for a large fleet
 //!   tree      ── the states and pillar that highstate and preview use
 //!   meter     ── the resources that the masters and their workers use
 //! ```

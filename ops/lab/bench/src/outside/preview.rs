@@ -1,4 +1,5 @@
-//! `ops/bench preview`: measures `saltern preview` of one changed line in the template of a role.
+//! `ops/bench preview`: measures `saltern plan --branch` of one changed line in the template of a
+//! role.
 //!
 //! The simulated hosts only report their grains, and are stopped before the measurement. A time
 //! counts only if the preview names exactly the hosts with that role, and shows the line.
@@ -56,7 +57,7 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
 
         eprintln!("… a preview that should name {} hosts", minions / every);
         let branch = dir.join("salt").display().to_string();
-        let preview = async { saltern(&cluster, &["preview", &branch, "-o", "json"]) };
+        let preview = async { saltern(&cluster, &["plan", "--branch", &branch, "-o", "json"]) };
         let (output, cost) = meter::measure(&cluster, preview).await?;
         check(&serde_json::from_str(&output)?, minions, every, &line)?;
 

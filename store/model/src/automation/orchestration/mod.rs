@@ -299,13 +299,12 @@ pub enum WaitsFor {
 impl fmt::Display for WaitsFor {
     /// Writes a phrase that can follow "waiting for", such as `2 of 5 minions: web-1, web-2`.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let seconds = |time: &LogicalTime| format!("{:.19}Z", time.to_string());
         match self {
             Self::Minions { jid, minions, count, targeted, paused, deadline } => {
                 let noun = if *targeted == 1 { "minion" } else { "minions" };
                 write!(out, "{count} of {targeted} {noun}: {}", list(minions, *count))?;
                 if let Some(deadline) = deadline {
-                    write!(out, ", until {}", seconds(deadline))?;
+                    write!(out, ", until {}", deadline.to_the_second())?;
                 }
                 if *paused {
                     write!(out, " (batch {jid} is paused)")?;
@@ -319,9 +318,10 @@ impl fmt::Display for WaitsFor {
                 out.write_str(&calls.join(", "))
             }
             Self::Event { tag, ids, count, until } => {
-                write!(out, "the event {tag} from {}, until {}", list(ids, *count), seconds(until))
+                let until = until.to_the_second();
+                write!(out, "the event {tag} from {}, until {until}", list(ids, *count))
             }
-            Self::Retry { until } => write!(out, "the next attempt, at {}", seconds(until)),
+            Self::Retry { until } => write!(out, "the next attempt, at {}", until.to_the_second()),
         }
     }
 }

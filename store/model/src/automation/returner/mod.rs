@@ -113,8 +113,8 @@ pub enum NamedReturnerError {
     Name(#[from] ReturnerNameError),
     /// No returner has the name.
     #[error(
-        "the returner {name} is not defined; see `saltern returner list`, or define it with the \
-         key `returner.{name}` in the file for `saltern automation push`"
+        "the returner {name} is not defined; see `saltern automation list --kind returner`, or \
+         define it with the key `returner.{name}` in the file for `saltern automation push`"
     )]
     Undefined {
         /// The name.

@@ -233,7 +233,7 @@ impl Revisions {
 
         if self.backup.is_none() {
             let backup = operator.context.dir.join("backup.archive").display().to_string();
-            saltern(operator, &["snapshot", "save", &backup, "--force"]).await?;
+            saltern(operator, &["backup", "save", &backup, "--force"]).await?;
             self.backup = Some(backup);
         }
 

@@ -48,7 +48,7 @@ pub(super) async fn begin() -> Result<(), InstallError> {
     let _lock = lock().await?;
 
     let guard = format!(
-        "# Written by `saltern minion adopt`, and removed by its option --undo.\n\
+        "# Written by `saltern migrate adopt`, and removed by its option --undo.\n\
          [Unit]\nConditionPathExists={SHADOW_FILE}\n"
     );
     let unit = format!(
@@ -115,7 +115,7 @@ pub(super) async fn finish(kept: MinionKind) -> Result<(), InstallError> {
 
 /// Puts the native minion into shadow mode from its next start on.
 pub(super) fn write_shadow_file() -> Result<(), InstallError> {
-    let text = "# Written by `saltern minion adopt` while salt-minion manages this host.\n\
+    let text = "# Written by `saltern migrate adopt` while salt-minion manages this host.\n\
                 shadow: true\nstartup_states: ''\n";
     files::put(Path::new(SHADOW_FILE), text.as_bytes(), 0o600).map(drop)
 }

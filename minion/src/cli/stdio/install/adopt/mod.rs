@@ -1,4 +1,4 @@
-//! `saltern-minion adopt`: the steps that `saltern minion adopt` runs on a host, each in a job.
+//! `saltern-minion adopt`: the steps that `saltern migrate adopt` runs on a host, each in a job.
 //!
 //! Every step may be repeated. None changes Salt's configuration, keys or packages.
 
@@ -35,8 +35,8 @@ const IMPORTED_FILE: &str = "/etc/saltern/minion.d/00-adopted.yaml";
 
 /// The beginning of [`IMPORTED_FILE`].
 const HEADER: &str = "\
-# Imported from Salt by `saltern minion adopt`, which replaces this file. Put your own settings into
-# another file in this directory.
+# Imported from Salt by `saltern migrate adopt`, which replaces this file. Put your own settings
+# into another file in this directory.
 ";
 
 /// A step of an adoption.

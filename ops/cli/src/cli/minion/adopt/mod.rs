@@ -1,4 +1,4 @@
-//! `saltern minion adopt TARGET`: moves hosts from their stock minions to native ones, or back.
+//! `saltern migrate adopt TARGET`: moves hosts from their stock minions to native ones, or back.
 //!
 //! The hosts are independent of each other, so one that fails does not stop the others. The command
 //! keeps no state. Repeating it finishes whatever an earlier run has left undone.
@@ -10,8 +10,8 @@ mod report;
 
 pub(in crate::cli) use report::AdoptedHost;
 
-use super::health::fetch_hosts;
 use super::install::{fetch_bootstrap, follow_hosts, parse_timeout};
+use super::list::fetch_minions;
 use crate::cli::enrolment::parse_master;
 use crate::cli::target::TargetOptions;
 use crate::cli::{CliError, EXIT_NO_MATCH, Session, lookup};
@@ -20,7 +20,8 @@ use futures::StreamExt;
 use host::{Adoption, Candidate};
 use report::{AdoptReport, AdoptResult};
 use saltern_api_types::endpoints::{ListKeys, ShowCaller};
-use saltern_api_types::query::HostQuery;
+use saltern_api_types::operations::adoption_trace;
+use saltern_api_types::query::MinionQuery;
 use saltern_api_types::{ApiError, ApiErrorCode, KeyView, WhoAmI};
 use saltern_client::ClientError;
 use saltern_model::access::Role;
@@ -35,14 +36,14 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// The arguments of `saltern minion adopt`.
+/// The arguments of `saltern migrate adopt`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  saltern minion adopt 'web-*' --compare-only
-  saltern minion adopt 'web-*'
-  saltern minion adopt web-1 --accept-difference grain:rack
-  saltern minion adopt web-1 --undo
+  saltern migrate adopt 'web-*' --compare-only
+  saltern migrate adopt 'web-*'
+  saltern migrate adopt web-1 --accept-difference grain:rack
+  saltern migrate adopt web-1 --undo
 
 Exit codes:
   0   no host differs, was refused or has failed
@@ -83,18 +84,15 @@ pub struct AdoptArgs {
     /// How long a minion may take to connect, or to finish other jobs, at most 10m
     #[arg(long, value_name = "DURATION", default_value = "3m", value_parser = parse_timeout)]
     connect_timeout: Duration,
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
     #[command(flatten)]
     target: TargetOptions,
 }
 
-/// Runs `saltern minion adopt`, prints a report, and returns the exit code.
+/// Runs `saltern migrate adopt`, prints a report, and returns the exit code.
 ///
 /// Fails if the target is invalid, if the cluster's state cannot be read, if the operator declines,
 /// or if the output cannot be written.
-pub(super) async fn run(args: AdoptArgs, session: &mut Session) -> Result<u8, CliError> {
+pub async fn run(args: AdoptArgs, session: &mut Session) -> Result<u8, CliError> {
     let target = args.target.target(args.expression.clone())?;
 
     // A master that lags could name the wrong minion of a host.
@@ -127,9 +125,7 @@ pub(super) async fn run(args: AdoptArgs, session: &mut Session) -> Result<u8, Cl
     let mut signal_code = None;
     if !ready.is_empty() {
         require_admin(session).await?;
-        if !args.yes {
-            session.confirm(&format!("{}.", args.title(ready.len())))?;
-        }
+        session.confirm(&format!("{}.", args.title(ready.len())))?;
         let (ended, code) = adopt_all(&ready, &args, &bootstrap, session).await?;
         hosts.extend(ended);
         signal_code = code;
@@ -169,8 +165,8 @@ async fn require_admin(session: &mut Session) -> Result<(), CliError> {
 /// Returns the hosts that `target` matches.
 async fn select(target: &Target, session: &mut Session) -> Result<Vec<Candidate>, CliError> {
     let query =
-        HostQuery { grains: Some(Candidate::GRAINS.into()), ..HostQuery::of(target.clone()) };
-    let (hosts, _) = fetch_hosts(&query, session).await?;
+        MinionQuery { grains: Some(Candidate::GRAINS.into()), ..MinionQuery::of(target.clone()) };
+    let hosts = fetch_minions(&query, session).await?.minions;
 
     let keys: Vec<KeyView> = session.client.send(ListKeys).await?.value;
     let parked: BTreeSet<MinionId> =
@@ -181,7 +177,7 @@ async fn select(target: &Target, session: &mut Session) -> Result<Vec<Candidate>
         id: host.id,
         kind: host.kind,
         presence: host.presence,
-        grains: host.grains,
+        grains: host.grains.unwrap_or_default(),
     });
     Ok(candidates.collect())
 }
@@ -197,7 +193,11 @@ async fn adopt_all(
     let pending = |host: &Candidate| Row::new(Mark::Pending, host.id.as_str(), String::new());
     let rows = &watch::Sender::new(candidates.iter().map(pending).collect::<Vec<Row>>());
     let stop = &CancellationToken::new();
-    let client = &session.client.clone();
+
+    // The trace lets the list of jobs show the whole adoption as one row.
+    let mut client = session.client.clone();
+    client.set_trace(adoption_trace(client.random_bytes()));
+    let client = &client;
 
     let work = futures::stream::iter(candidates.iter().enumerate())
         .map(|(position, candidate)| async move {

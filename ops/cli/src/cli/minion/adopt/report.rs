@@ -1,4 +1,4 @@
-//! The results of `saltern minion adopt`, as the operator sees them.
+//! The results of `saltern migrate adopt`, as the operator sees them.
 //!
 //! Text from hosts is shortened and sanitized when it enters an [`AdoptedHost`].
 
@@ -16,7 +16,7 @@ use serde::Serialize;
 /// The number of differences that are listed for one host, so that it cannot bury the others.
 const DIFFERENCES_MAX: usize = 100;
 
-/// The result of `saltern minion adopt` on one host.
+/// The result of `saltern migrate adopt` on one host.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(in crate::cli) struct AdoptedHost {
     /// The id of the minion.
@@ -33,7 +33,7 @@ pub(in crate::cli) struct AdoptedHost {
     differences: Vec<String>,
 }
 
-/// What `saltern minion adopt` has done on a host.
+/// What `saltern migrate adopt` has done on a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum AdoptResult {
@@ -135,7 +135,7 @@ impl Printable for AdoptReport {
         self.0.iter().map(document).collect()
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let mut out = String::new();
         for AdoptedHost { minion, result, error, same, differences } in &self.0 {
             let color = if result.is_failure() { BAD } else { TEXT };

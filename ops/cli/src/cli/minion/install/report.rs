@@ -157,7 +157,7 @@ impl Printable for InstallReport {
         self.0.iter().map(document).collect()
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         let mut out = String::new();
         for HostReport { minion, result, error, warnings, log } in &self.0 {
             let color = if error.is_some() { BAD } else { TEXT };
@@ -232,7 +232,7 @@ mod tests {
 
         let expected = "db-1: failed\n    no answer\n    log: refused\nweb-1: installed\n\
                         Hosts: 1 installed, 1 failed.\n";
-        assert_eq!(style::strip_colors(&report.nested()), expected);
+        assert_eq!(style::strip_colors(&report.text()), expected);
         assert_eq!(report.exit_code(), 1);
     }
 

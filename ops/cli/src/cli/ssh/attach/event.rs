@@ -51,7 +51,7 @@ impl Output {
         match self {
             // Events arrive one at a time, so no table can align them.
             Self::Event(event) => match screen.format() {
-                Format::Nested | Format::Table => screen.write_data(&event.nested()),
+                Format::Text | Format::Table => screen.write_data(&event.text()),
                 Format::Yaml => screen.write_data("---\n").and_then(|()| screen.show(event)),
                 Format::Json | Format::Ndjson => screen.show(event),
             },
@@ -84,7 +84,7 @@ impl Printable for AttachEvent {
         document(self)
     }
 
-    fn nested(&self) -> String {
+    fn text(&self) -> String {
         format!("{}: {}: {}\n", self.minion, self.state.as_str(), self.message)
     }
 
@@ -105,6 +105,6 @@ mod tests {
 
         let event = AttachEvent::new(&minion, AttachState::Failed, "\x1b[2J\nweb2: done");
 
-        assert_eq!(event.nested(), "web1: failed: ?[2J?web2: done\n");
+        assert_eq!(event.text(), "web1: failed: ?[2J?web2: done\n");
     }
 }

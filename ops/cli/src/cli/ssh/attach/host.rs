@@ -75,7 +75,7 @@ enum Failure {
     NoMaster,
     #[error(
         "the host was not done within the time limit; look for its jobs with `saltern job \
-         active`, or raise --time-limit"
+         list --active`, or raise --time-limit"
     )]
     TimeLimit,
     #[error("the host has sent a message out of order; check what runs there as saltern-minion")]
