@@ -243,7 +243,16 @@ impl Status {
             text += &format!("{label}: {}\n", sanitize(&format!("{problem}; {remedy}")));
         }
         if self.problems.is_empty() {
-            text += &(paint(TEXT, "Everything is all right.") + "\n");
+            let is_stopped =
+                self.fleet.as_ref().is_some_and(|Fleet { obstacles: report, .. }| {
+                    !report.freezes.is_empty() || !report.obstacles.is_empty()
+                });
+            let verdict = if is_stopped {
+                "Nothing else needs attention."
+            } else {
+                "Everything is all right."
+            };
+            text += &(paint(TEXT, verdict) + "\n");
         }
         text
     }
