@@ -52,6 +52,9 @@ pub const DEFAULT_REGION: &str = "local";
 /// loopback addresses.
 static FLEETS_CREATED: AtomicU32 = AtomicU32::new(0);
 
+/// The number of loopback networks that a fleet tries to reserve before it gives up.
+const NETWORKS_TRIED_MAX: usize = 16;
+
 /// The placeholder, in the values of a fleet plan's `environment`, for the directory of the master
 /// or minion that is started.
 pub const DIR_PLACEHOLDER: &str = "{dir}";
@@ -199,6 +202,7 @@ pub struct Fleet {
     plan: FleetPlan,
     binaries: Binaries,
     ports: Ports,
+    _reservation: ports::Reservation,
     /// The relay that delays traffic between the masters, if the plan sets distances between
     /// regions.
     pub relay: Option<Relay>,
@@ -216,8 +220,14 @@ impl Fleet {
     /// Fails if a binary is missing, no ports are free, or a file cannot be written.
     pub fn lay_out(plan: FleetPlan) -> Result<Self, FleetError> {
         let binaries = plan.programs.clone().map_or_else(Binaries::find, Ok)?;
-        let network =
-            ports::network_of(std::process::id(), FLEETS_CREATED.fetch_add(1, Ordering::Relaxed));
+        let next_network = || {
+            ports::network_of(std::process::id(), FLEETS_CREATED.fetch_add(1, Ordering::Relaxed))
+        };
+        let reservation = ports::Reservation::first_free(
+            std::iter::repeat_with(next_network).take(NETWORKS_TRIED_MAX),
+        )
+        .ok_or(FleetError::Ports(Ipv4Addr::LOCALHOST))?;
+        let network = reservation.network;
 
         // Masters on separate virtual hosts can always use the default ports.
         let ports = if plan.addresses.is_empty() {
@@ -253,7 +263,15 @@ impl Fleet {
 
         let masters = masters.collect();
         let minions = minions.collect();
-        let mut fleet = Self { binaries, ports, relay: None, masters, minions, plan };
+        let mut fleet = Self {
+            binaries,
+            ports,
+            _reservation: reservation,
+            relay: None,
+            masters,
+            minions,
+            plan,
+        };
         fleet.relay = fleet.start_relay()?;
         fleet.write_master_configs()?;
         Ok(fleet)

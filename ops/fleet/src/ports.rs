@@ -22,6 +22,9 @@ pub struct Ports {
 /// when another program listens on a default port of every address.
 const BASES: [u16; 4] = [4505, 14_505, 24_505, 30_505];
 
+/// The UDP port that a [`Reservation`] holds on the address of the first master.
+const RESERVATION_PORT: u16 = 4504;
+
 impl Ports {
     fn from_base(base: u16) -> Self {
         Self { publish: base, session: base + 1, mesh: base + 5, api: base + 6 }
@@ -75,6 +78,28 @@ pub fn network_of(process: u32, fleet: u32) -> [u8; 2] {
     [high | 0x40, low]
 }
 
+/// A claim on the addresses of a local cluster, which ends when it is dropped.
+///
+/// Free ports do not show that the addresses are unused, because their cluster may have stopped all
+/// of its masters for a moment.
+#[derive(Debug)]
+pub struct Reservation {
+    /// The two middle octets of the addresses.
+    pub network: [u8; 2],
+    _socket: UdpSocket,
+}
+
+impl Reservation {
+    /// Claims the first of `networks` that no other cluster has claimed. Returns `None` if all are
+    /// taken.
+    pub fn first_free(networks: impl IntoIterator<Item = [u8; 2]>) -> Option<Self> {
+        networks.into_iter().find_map(|network| {
+            let socket = UdpSocket::bind((host_of(network, 1), RESERVATION_PORT)).ok()?;
+            Some(Self { network, _socket: socket })
+        })
+    }
+}
+
 /// Returns the loopback address of a master: 127, the two octets of `network`, and the master's
 /// `number` (starting at 1).
 pub fn host_of(network: [u8; 2], number: usize) -> Ipv4Addr {
@@ -98,6 +123,15 @@ mod tests {
         let networks: std::collections::BTreeSet<[u8; 2]> =
             (0..64).map(|fleet| network_of(4711, fleet)).collect();
         assert_eq!(networks.len(), 64);
+    }
+
+    #[test]
+    fn a_reserved_network_is_skipped() {
+        let networks = [[0x3f, 0x01], [0x3f, 0x02]];
+        let first = Reservation::first_free(networks).expect("both are free");
+        let second = Reservation::first_free(networks).expect("one is free");
+        assert_eq!([first.network, second.network], networks);
+        assert!(Reservation::first_free(networks).is_none());
     }
 
     #[test]
