@@ -110,10 +110,8 @@ impl fmt::Display for FreezeView {
 
 /// Returns the command that lifts the freeze of the environment `name` of `tree`.
 pub fn unfreeze_environment_command(tree: TreeKind, name: &Environment) -> String {
-    match tree {
-        TreeKind::Files => format!("saltern unfreeze --env {name}"),
-        other => format!("saltern unfreeze --env {name} --{other}"),
-    }
+    let tree_option = if tree == TreeKind::Files { String::new() } else { format!(" --{tree}") };
+    format!("saltern unfreeze --env {name}{tree_option}")
 }
 
 /// Joins the first [`NAMED_MAX`] of `items` with commas, and appends the number of the others.

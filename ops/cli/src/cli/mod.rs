@@ -413,10 +413,9 @@ pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dy
 impl Command {
     /// Fails with `Usage` for a global option that this command could not obey.
     fn check_global_options(&self, global: &GlobalOptions) -> Result<(), CliError> {
-        let has_session = match self {
-            Self::Asks(ApiCommand::Files(files::FilesCommand::Test(_))) => false,
-            command => matches!(command, Self::Asks(_)),
-        };
+        let is_local_test =
+            matches!(self, Self::Asks(ApiCommand::Files(files::FilesCommand::Test(_))));
+        let has_session = matches!(self, Self::Asks(_)) && !is_local_test;
 
         let message = if global.request_id.is_some() && !(has_session && self.takes_request_id()) {
             "--request-id does not apply to this command, because it only retries writes whose \
