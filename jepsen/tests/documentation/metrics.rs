@@ -8,13 +8,13 @@ use crate::page;
 use std::collections::BTreeSet;
 
 /// The name and the meaning of each label.
-const LABELS: [(&str, &str); 23] = [
+const LABELS: [(&str, &str); 24] = [
     ("account", "A minion, token or webhook that is over its quota. It is empty if there is none."),
     ("class", "The class of the HTTP status: `2xx`, `4xx`, `5xx` or `other`."),
     (
         "condition",
-        "A host's condition: `healthy`, `failed`, `drifted`, `offline`, `frozen`, `low_disk` or \
-         `no_recent_run`.",
+        "A minion's condition: `healthy`, `failed`, `drifted`, `offline`, `frozen`, `low_disk` \
+         or `no_recent_run`.",
     ),
     ("database", "One of the master's two databases: `log` (the Raft log) or `state`."),
     ("event", "What happened to a connection, or to a minion that waits to connect."),
@@ -44,6 +44,7 @@ const LABELS: [(&str, &str); 23] = [
     ("tree", "`files`, `pillar` or `reactor`."),
     ("version", "The version of Saltern."),
     ("waits_for", "What stalled work waits for, such as a job on an offline minion."),
+    ("window", "The name of a maintenance window."),
 ];
 
 const INTRODUCTION: &str = "\
@@ -58,9 +59,9 @@ The values are those of the master that you ask, so scrape every master. Counter
 the master starts. The backup metrics exist only on masters that have `backup_dir` set, and those
 of remote write only on masters that have `statistics_remote_write` set.
 
-The metrics with the label `rule`, `schedule` or `returner` are the exception. They come from the
-cluster state, so every master reports the same values: combine them with `max`, and not with `sum`.
-A rule has 13 series, a schedule has up to 13, and a returner has 8.
+The metrics with the label `rule`, `schedule`, `window` or `returner` are the exception. They come
+from the cluster state, so every master reports the same values: combine them with `max`, and not
+with `sum`. A rule has 13 series, a schedule has up to 13, and a returner has 8.
 
 [Monitor a cluster](../how-to/monitoring.md) explains how to set up Prometheus, and
 [Alerts](alerts.md) lists the alerting rules.

@@ -31,8 +31,9 @@ const METRIC_LIST_HEADER: &str = "\
 
 /// The allowed metric labels. Each has a bounded set of values, so none is a path. Only
 /// `account`, `subject` and `waits_for` name jobs, minions or users, and only a few of them.
-const LABELS: [&str; 24] = [
+const LABELS: [&str; 25] = [
     "account",
+    "window",
     "kind",
     "subject",
     "waits_for",
@@ -106,10 +107,11 @@ async fn metrics_are_named_by_the_conventions(
     };
     tokio::time::timeout(WAIT_TIMEOUT, first_backup).await.context("no backup was made")?;
 
-    // The metrics of rules, schedules and returners need one of each.
+    // The metrics of rules, schedules, windows and returners need one of each.
     let config = serde_json::json!({
         "reactor": [{"shop/*": ["salt://absent.sls"]}],
         "schedule": {"daily": {"function": "state.plan", "tgt": "*", "days": 1}},
+        "windows": {"night": {"cron": "0 2 * * *", "seconds": 60}},
         "returner.pgjsonb": {"host": "127.0.0.1", "port": 1},
     });
     let push = PushAutomationsRequest { config, dry_run: false, based_on: None, force: true };
@@ -201,6 +203,7 @@ async fn wait_for_all_metrics(test_cluster: &RealCluster) -> anyhow::Result<Stri
         "saltern_backup_age_seconds ",
         "saltern_schedule_next_run_timestamp_seconds{",
         "saltern_schedule_drifted_minions{",
+        "saltern_window_next_opening_timestamp_seconds{",
     ];
     let mut wait = Wait::new("all metrics").within(WAIT_TIMEOUT).every(Duration::from_millis(200));
     loop {
