@@ -86,6 +86,7 @@ QUICK = Stage(
         "real cli::api::token_permissions_*",
         "real cli::salt_workflows::scripts_get_one_json_document_*",
         "real cli::everyday::*",
+        "real cli::rules::*",
         "real cli::runners::runners_read_and_act_*",
         "real cli::python_runners::*_without_salt",
         "real states::python_on_masters::*_without_salt",
@@ -150,7 +151,12 @@ STAGES = (
     Stage("operator", "the commands and tutorials of the documentation", ("saltern operator::*",)),
     Stage("statistics", "statistics, with monitoring systems", ("real statistics::*",)),
     Stage("ssh", "salt-ssh and salt-cloud", ("real ssh::*", "real machines::*")),
-    Stage("access", "salt-api, LDAP, single sign-on and third-party clients", ("access *",)),
+    Stage(
+        "access",
+        "salt-api, LDAP, PAM, single sign-on and third-party clients",
+        ("access *",),
+        setup="--all",
+    ),
     Stage(
         "old-minions",
         "stock minions of each supported release",

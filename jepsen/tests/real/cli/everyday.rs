@@ -79,12 +79,6 @@ async fn status_names_what_is_wrong_and_what_stops_changes() -> anyhow::Result<(
     let remedy = "error: 1 minion failed; run `saltern minion list --condition failed`";
     shell.check_output("saltern status", 1, &[remedy])?;
     shell.check_output("saltern status minion-2", 0, &["INC-42"])?;
-
-    // Every command says in the same way that something does not exist.
-    for missing in ["status x", "minion list x", "minion show x", "key show x", "automation show x"]
-    {
-        shell.check_output(&format!("saltern {missing}"), 2, &[])?;
-    }
     Ok(())
 }
 

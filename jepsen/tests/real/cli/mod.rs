@@ -11,6 +11,7 @@ mod orchestrations;
 mod python_runners;
 mod reactor;
 mod recorded;
+mod rules;
 mod runners;
 mod salt_differences;
 mod salt_workflows;

@@ -181,9 +181,10 @@ impl ElasticCluster {
         let again = self.wait_for_exit(number).await?;
         require_removed(&again)?;
 
-        // Repeating the removal succeeds and changes nothing.
-        let output = self.run_cluster_command(&["remove", &name, "--yes"])?;
-        ensure!(output.contains("nothing to do"), "{output}");
+        // Repeating the removal changes nothing, and says that no master has this name.
+        let output =
+            self.test_cluster.saltern(&self.members, &["cluster", "remove", &name, "--yes"])?;
+        ensure!(output.status.code() == Some(2), "{}", describe_output(&output));
         self.wait_for_voters(self.members.len()).await
     }
 }

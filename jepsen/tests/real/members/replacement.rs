@@ -47,7 +47,7 @@ async fn directories_of_a_lost_master_are_reported_until_another_master_takes_th
     shell
         .retry(&format!("! saltern files update 2> $LAB/errors && grep '{offline}' $LAB/errors"))?;
 
-    shell.retry("saltern cluster remove master-3 --yes")?;
+    shell.remove_master("master-3")?;
     shell.retry(
         "saltern doctor --no-local | grep 'master-3, which watches the directories, is no longer \
          in the cluster'",

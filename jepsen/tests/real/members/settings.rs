@@ -84,7 +84,7 @@ async fn a_replaced_master_with_the_old_file_does_not_turn_auto_accept_back_on()
     shell.retry("saltern config set auto_accept false")?;
 
     test_cluster.kill_master(2)?;
-    shell.retry("saltern cluster remove master-3 --yes")?;
+    shell.remove_master("master-3")?;
     std::fs::remove_dir_all(test_cluster.cluster.fleet.masters[2].data())?;
     let token = test_cluster.cluster.join_token(1).await?;
     test_cluster.cluster.fleet.join(2, &token)?;

@@ -339,7 +339,8 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
         ))?;
     }
 
-    shell.retry(&format!("{saltern} cluster remove {} --yes", fleet.masters[STOLEN].name))?;
+    let name = &fleet.masters[STOLEN].name;
+    shell.retry(&format!("{saltern} cluster remove {name} --yes || [ $? = 2 ]"))?;
 
     // After the removal, every repeated attack must be refused. `gains` collects the failures.
     let mut gains = Vec::new();

@@ -5,6 +5,7 @@ pub mod fixture_keys;
 pub mod http;
 pub mod machine;
 pub mod mariadb;
+mod membership;
 pub mod minion_builds;
 pub mod namespace;
 pub mod packet_filter;

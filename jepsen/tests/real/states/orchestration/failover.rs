@@ -62,7 +62,7 @@ async fn twenty_steps_run_once_while_all_three_masters_are_replaced() -> anyhow:
         // The following steps run while the cluster changes its members.
         shell.run(&format!("rm $LAB/gate-{gate}"))?;
         let fleet = &test_cluster.cluster.fleet;
-        shell.retry(&format!("saltern cluster remove {} --yes", fleet.masters[victim].name))?;
+        shell.remove_master(&fleet.masters[victim].name)?;
         std::fs::remove_dir_all(fleet.masters[victim].data())?;
         fleet.join(victim, &shell.retry("saltern cluster join-token")?)?;
         test_cluster.start_master(victim)?;

@@ -160,7 +160,7 @@ async fn apply_fault_and_heal(
 
     if fault == MasterFault::Replaced {
         let fleet = &lab.test_cluster.cluster.fleet;
-        lab.shell.retry(&format!("saltern cluster remove {} --yes", fleet.masters[victim].name))?;
+        lab.shell.remove_master(&fleet.masters[victim].name)?;
         fs::remove_dir_all(fleet.masters[victim].data())?;
         fleet.join(victim, &lab.shell.retry("saltern cluster join-token")?)?;
     }

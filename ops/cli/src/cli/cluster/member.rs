@@ -3,7 +3,7 @@
 //! Each command shows a plan, asks for confirmation, and then makes the change. A master computes
 //! the plan and decides whether to refuse it. This module only displays it. If another operator
 //! changes the master list in between, so that the plan no longer holds, nothing is done and the
-//! error explains why. Every command is idempotent.
+//! error explains why. Every command is safe to repeat.
 
 use super::{CliError, Session};
 use crate::cli::lookup::TimeBound;
@@ -117,6 +117,12 @@ async fn plan_and_apply(
 
     // Fetch the plan. With `--dry-run`, that is the whole result.
     let planned = send_member_request(&request, session).await?;
+    if planned.plan.master.0 == 0 && planned.complete {
+        // The API accepts the removal of an unknown master, so that a request can be repeated. A
+        // mistyped name must not look as if a compromised master were gone.
+        let failure = ApiError::new(ApiErrorCode::NotFound, planned.plan.warnings.join("; "));
+        return Err(ClientError::Refused { failure }.into());
+    }
     if arguments.dry_run {
         let refused = planned.plan.refused.is_some();
         let code = if refused { ApiErrorCode::Conflict.exit_code() } else { 0 };

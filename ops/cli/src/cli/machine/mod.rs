@@ -26,6 +26,9 @@ use std::time::Duration;
 
 pub(crate) use pages::Report;
 
+/// The consequence that the question before a destruction names.
+const DESTROYED: &str = "destroyed, including all data and keys";
+
 /// The subcommands of `saltern machine`.
 #[derive(Debug, clap::Subcommand)]
 pub enum MachineCommand {
@@ -259,19 +262,22 @@ pub async fn run(command: MachineCommand, session: &mut Session) -> Result<u8, C
                 session.screen.error(message)?;
                 return Ok(EXIT_NO_MATCH);
             }
-            destroy(names, yes, session).await?
+            if !yes {
+                confirm(&names, DESTROYED, session)?;
+            }
+            return change_named(MachineRequest::Destroy, names, session).await;
         }
         MachineCommand::Start(Names { names }) => {
-            operation::run(MachineRequest::Start(names), session).await?.into()
+            return change_named(MachineRequest::Start, names, session).await;
         }
         MachineCommand::Stop(Names { names }) => {
-            operation::run(MachineRequest::Stop(names), session).await?.into()
+            return change_named(MachineRequest::Stop, names, session).await;
         }
         MachineCommand::Forget { names: Names { names } } => {
             if !yes {
                 confirm(&names, "forgotten, but not destroyed", session)?;
             }
-            operation::run(MachineRequest::Forget(names), session).await?.into()
+            return change_named(MachineRequest::Forget, names, session).await;
         }
         MachineCommand::Follow(Id { id }) => {
             let jid = id.resolve(IdKind::MachineOperation, session).await?;
@@ -289,6 +295,24 @@ pub async fn run(command: MachineCommand, session: &mut Session) -> Result<u8, C
     show_report(&report, session)
 }
 
+/// Runs the operation `request` on the machines `names`, prints its report, and returns the exit
+/// code. That is `EXIT_NO_MATCH` if the operation fails because none of them exists.
+async fn change_named(
+    request: fn(Vec<MinionId>) -> MachineRequest,
+    names: Vec<MinionId>,
+    session: &mut Session,
+) -> Result<u8, CliError> {
+    // The list decides only the exit code. A repeated request must still get its first result, and
+    // a caller may be allowed to change machines without listing them.
+    let list = operation::current_list(session).await;
+    let are_all_unknown =
+        list.is_ok_and(|list| !list.machines.iter().any(|machine| names.contains(&machine.name)));
+
+    let report = operation::run(request(names), session).await?.into();
+    let code = show_report(&report, session)?;
+    Ok(if code != 0 && are_all_unknown { EXIT_NO_MATCH } else { code })
+}
+
 /// Destroys the machines `names`. Asks first, unless `is_confirmed` is set.
 ///
 /// Fails if the operator declines, or if a request fails.
@@ -298,7 +322,7 @@ pub async fn destroy(
     session: &mut Session,
 ) -> Result<Report, CliError> {
     if !is_confirmed {
-        confirm(&names, "destroyed, including all data and keys", session)?;
+        confirm(&names, DESTROYED, session)?;
     }
     Ok(operation::run(MachineRequest::Destroy(names), session).await?.into())
 }
