@@ -35,25 +35,29 @@ pub(crate) fn explain(tables: &Tables, id: Cursor) -> Result<Vec<Explanation>, A
     let records = tables.reactions_to(id)?;
 
     let mut explanations = Vec::new();
-    for row in rows {
+    for row in &rows {
         let has_record = records.iter().any(|record| record.rule == row.definition.id);
-        if !has_record && let Some((verdict, reason)) = why_not(tables, &row, &event) {
-            let rule = row.definition.id;
+        if !has_record && let Some((verdict, reason)) = why_not(tables, row, &event) {
+            let rule = row.definition.id.clone();
             explanations.push(Explanation { rule, verdict, reason, record: None });
         }
     }
 
-    explanations.extend(records.into_iter().map(|record| from_record(record, &event)));
+    for record in records {
+        let row = rows.iter().find(|row| row.definition.id == record.rule);
+        explanations.push(from_record(record, row, &event));
+    }
     explanations.sort_by(|a, b| (a.verdict, &a.rule).cmp(&(b.verdict, &b.rule)));
     Ok(explanations)
 }
 
-fn from_record(record: ReactionRecord, event: &Event) -> Explanation {
+/// Explains `record`. `row` is its rule as it is now, unless that has been deleted.
+fn from_record(record: ReactionRecord, row: Option<&Automation>, event: &Event) -> Explanation {
     let actions = record.actions.len();
     let failed = record.actions.iter().filter(|action| action.has_failed()).count();
 
     let (verdict, reason) = match record.skipped {
-        Some(reason) => (Verdict::Skipped, describe_skip(reason, event)),
+        Some(reason) => (Verdict::Skipped, describe_skip(reason, row, event)),
         None if actions == 0 => (Verdict::Reacted, "its files rendered to no action".into()),
         None if failed > 0 => (Verdict::Reacted, format!("{failed} of {actions} actions failed")),
         None if actions == 1 => (Verdict::Reacted, "carried out 1 action".into()),
@@ -62,10 +66,18 @@ fn from_record(record: ReactionRecord, event: &Event) -> Explanation {
     Explanation { rule: record.rule.clone(), verdict, reason, record: Some(record) }
 }
 
-fn describe_skip(reason: SkipReason, event: &Event) -> String {
+fn describe_skip(reason: SkipReason, row: Option<&Automation>, event: &Event) -> String {
     let sender = sender_name(event);
     match reason {
-        SkipReason::Sender => format!("the sender, {sender}, did not match `from`"),
+        SkipReason::Sender => {
+            let mut text = format!("the sender, {sender}, did not match `from`");
+            if let Some(DefinitionKind::Rule(rule)) = row.map(|row| &row.definition.kind)
+                && let Some(from) = &rule.from
+            {
+                text += &format!(", which is currently `{from}`");
+            }
+            text
+        }
         SkipReason::OnceWithin => format!("it had reacted to {sender} within `once_within`"),
         SkipReason::MaxAge => "the event was older than `max_age`".into(),
         SkipReason::OwnCause => "its calls had led to the event, and it is not `recursive`".into(),

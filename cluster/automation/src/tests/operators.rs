@@ -34,7 +34,7 @@ async fn every_rule_explains_what_it_did_about_an_event() {
     let lines: Vec<_> = explanations.iter().map(|e| format!("{}: {}", e.rule, e.reason)).collect();
     let expected = [
         "reacts: carried out 1 action",
-        "skips: the sender, user ann, did not match `from`",
+        "skips: the sender, user ann, did not match `from`, which is currently `web-*`",
         "paused: the rule is paused before this event",
         "late: the rule was defined after the event",
         "other: the tag does not match db/*",

@@ -366,7 +366,7 @@ impl Assessor<'_> {
         Ok(Assessment {
             verdict,
             ready: verdict <= Verdict::Bridge,
-            summary: summarize(&hosts, worst, losses),
+            summary: summarize(&hosts, worst, losses) + &caveat(&installation),
             hosts,
             installation,
             orchestrations: other.orchestrations.into_list(),
@@ -461,5 +461,20 @@ fn summarize(hosts: &BTreeMap<String, HostAssessment>, worst: Verdict, losses: u
         0 => format!("{answer}: {reason}."),
         _ if worst <= Verdict::Bridge => format!("Not yet: {reason}, but first {decide}."),
         _ => format!("{answer}: {reason}. Also {decide}."),
+    }
+}
+
+/// Returns a sentence about the findings of the `installation` that change no verdict, but that an
+/// operator has to read. It begins with a space, and is empty if there is no such finding.
+fn caveat(installation: &[Finding]) -> String {
+    let may_differ =
+        |finding: &&Finding| matches!(finding.kind, FindingKind::Differs | FindingKind::Unknown);
+    match installation.iter().filter(may_differ).count() {
+        0 => String::new(),
+        count => format!(
+            " Outside states and pillar, {} may behave differently; see the findings of the \
+             installation.",
+            plural(count, "setting")
+        ),
     }
 }

@@ -156,6 +156,11 @@ impl ApplyArguments {
         if self.states.names_environment() || self.revisions != RevisionOptions::default() {
             return refuse("whose environment and revisions cannot be changed");
         }
+        if self.rollout.is_wanted() && self.states.has_timeout() {
+            let message = "a rollout is followed until it ends, so --timeout would have no effect; \
+                           use --async not to wait, or --offline-limit for minions that go offline";
+            return Err(CliError::Usage(message.into()));
+        }
 
         match self.words.as_slice() {
             [] if self.states.has_target_option() => refuse("so the target option has no target"),
@@ -352,5 +357,11 @@ mod tests {
         }
 
         assert!(parse("last -G os:Debian").target_within_plan().is_ok());
+    }
+
+    #[test]
+    fn the_rollout_of_a_plan_refuses_a_timeout() {
+        assert!(parse("last --timeout 5m --waves").target_within_plan().is_err());
+        assert!(parse("last --timeout 5m").target_within_plan().is_ok());
     }
 }

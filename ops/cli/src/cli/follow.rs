@@ -35,9 +35,16 @@ pub const TIMEOUT_SECONDS_MAX: u64 = 86_400;
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub struct TimeoutOption {
     /// Stop waiting after this long without a new return, unless a minion is still running the job
-    #[arg(short, long, value_name = "DURATION", default_value = "15s")]
-    #[arg(value_parser = parse_timeout)]
-    pub timeout: Duration,
+    /// [default: 15s]
+    #[arg(short, long, value_name = "DURATION", value_parser = parse_timeout)]
+    pub timeout: Option<Duration>,
+}
+
+impl TimeoutOption {
+    /// Returns the value of `--timeout`, or its default.
+    pub fn or_default(self) -> Duration {
+        self.timeout.unwrap_or(Duration::from_secs(15))
+    }
 }
 
 /// Parses the value of `--timeout`.

@@ -148,7 +148,12 @@ impl StateOptions {
 
     /// Returns the value of `--timeout`.
     pub(super) fn timeout(&self) -> Duration {
-        self.waiting.timeout
+        self.waiting.or_default()
+    }
+
+    /// Returns whether `--timeout` was given.
+    pub(super) fn has_timeout(&self) -> bool {
+        self.waiting.timeout.is_some()
     }
 
     /// Returns whether `--env` was given.

@@ -185,7 +185,7 @@ pub(super) async fn run_request(
 ) -> Result<u8, CliError> {
     let follow = submit.follow;
     let defaults = RunArguments::with_defaults(&submit.function)?;
-    let waiting = TimeoutOption { timeout };
+    let waiting = TimeoutOption { timeout: Some(timeout) };
     let arguments = RunArguments { no_wait, waiting, follow, at_end: follow, ..defaults };
     submit_and_report(&arguments, submit, session).await
 }
@@ -199,7 +199,7 @@ pub(super) async fn run_batch(
     session: &mut Session,
 ) -> Result<u8, CliError> {
     let defaults = RunArguments::with_defaults(&submit.function)?;
-    let waiting = TimeoutOption { timeout };
+    let waiting = TimeoutOption { timeout: Some(timeout) };
     let arguments = RunArguments { no_wait, waiting, verbose: true, summary: true, ..defaults };
     submit_and_report(&arguments, submit, session).await
 }
@@ -211,7 +211,7 @@ async fn submit_and_report(
     submit: SubmitJobRequest,
     session: &mut Session,
 ) -> Result<u8, CliError> {
-    let timeout = arguments.waiting.timeout;
+    let timeout = arguments.waiting.or_default();
     session.client.set_deadline(timeout);
 
     let options = WaitOptions {

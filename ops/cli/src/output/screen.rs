@@ -160,7 +160,8 @@ impl Screen {
     ///
     /// Fails if stderr cannot be written.
     pub fn repeat_for_review(&mut self, subject: &dyn Printable) -> io::Result<()> {
-        if self.assumes_yes || io::stdout().is_terminal() {
+        let will_ask = !self.assumes_yes && io::stdin().is_terminal();
+        if !will_ask || io::stdout().is_terminal() {
             return Ok(());
         }
         self.show_for_review(subject)

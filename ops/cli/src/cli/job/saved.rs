@@ -113,8 +113,13 @@ pub async fn run(action: SavedJobCommand, session: &mut Session) -> Result<u8, C
             let target = &command.job.target.expression;
             let note = format!("Running {} on {target}", command.call_text());
             session.screen.note(&sanitize(&note))?;
-            return crate::cli::run::run_request(command.job, no_wait, waiting.timeout, session)
-                .await;
+            return crate::cli::run::run_request(
+                command.job,
+                no_wait,
+                waiting.or_default(),
+                session,
+            )
+            .await;
         }
         SavedJobCommand::Delete { name } => {
             session.confirm(&format!("This permanently deletes the saved job {name}."))?;

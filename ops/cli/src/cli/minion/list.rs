@@ -327,7 +327,10 @@ impl Printable for ListOutput {
 
     fn short_text(&self) -> Option<String> {
         let mut minions: Vec<&MinionView> = self.list.minions.iter().collect();
-        if minions.iter().filter(|minion| needs_attention(minion)).count() > ROWS_MAX {
+
+        // Groups have neither the columns nor the order that the operator may have asked for.
+        let troubled = minions.iter().filter(|minion| needs_attention(minion)).count();
+        if troubled > ROWS_MAX && !self.is_wide && !self.is_sorted {
             return Some(self.grouped_text());
         }
 
@@ -442,5 +445,17 @@ Only 2 of 3 masters answered. The minions of the others count as offline.
         let text = on_terminal(|number| failed(number, &format!("error {number:03}")));
 
         assert_eq!(text.matches("1 failed (error ").count(), 800, "{text}");
+    }
+
+    #[test]
+    fn minions_are_not_grouped_if_the_operator_has_chosen_columns_or_an_order() {
+        for (is_wide, is_sorted) in [(true, false), (false, true)] {
+            let minions = (1..=100).map(|number| minion(number, &[Condition::Offline])).collect();
+            let output = ListOutput { is_wide, is_sorted, ..output(minions) };
+
+            let text = output.short_text().unwrap_or_else(|| output.text());
+
+            assert_eq!(text.matches("\nweb-").count(), 100, "{text}");
+        }
     }
 }

@@ -55,6 +55,10 @@ fn all_environments_remotes_and_options_of_a_master_are_assessed() {
     sandbox.assert_shell(ASSESS, 0, &expected);
     sandbox.assert_shell(&format!("{ASSESS} --env base"), 0, &[YES]);
 
+    // The answer must not hide a difference that changes no verdict.
+    sandbox.write("\n-- etc/master.d/a.conf\nstate_output: nonsense");
+    sandbox.assert_shell(ASSESS, 0, &[BRIDGE, "may behave differently"]);
+
     // A lost key counts against the hosts only if it changes their states or their pillar.
     sandbox.write("\n-- etc/master.d/a.conf\ntimeout: 9\nfips_mode: true");
     let expected = ["refused  TMP/etc/master.d/a.conf:2: `fips_mode`", "Not yet: every host will"];
