@@ -161,7 +161,7 @@ pub enum SavedCommandChange {
     /// Saves a command. Refused if its name is taken, unless the request replaces that command.
     Save {
         /// The command's name, description and job.
-        request: Box<saltern_model::saved_command::SaveCommandRequest>,
+        request: Box<saltern_model::saved_command::SaveJobRequest>,
     },
     /// Deletes a saved job.
     Delete {
@@ -918,8 +918,8 @@ pub enum Reply {
     Revoked(Box<RevokedToken>),
     /// Minions were frozen or unfrozen.
     Freezes(Box<FreezeReceipt>),
-    /// An environment was frozen or rolled back while this work could start hosts with it. The work
-    /// is paused if its kind allows that. Without such work, the reply is `Done`.
+    /// An environment was frozen or rolled back while this work could start minions with it. The
+    /// work is paused if its kind allows that. Without such work, the reply is `Done`.
     OpenWork(Vec<saltern_model::open_work::OpenWork>),
 }
 

@@ -150,8 +150,8 @@ pub struct RollbackRequest {
     pub environment: Environment,
     /// The number (`version`) of the revision to restore, or a prefix of its commit id. Defaults to
     /// the newest earlier revision that is last good on a minion, or else to the previous revision
-    /// with other files. It is required if that revision with hosts is not the previous one, and
-    /// has no more hosts than the current one.
+    /// with other files. It is required if that last good revision is not the previous one, and
+    /// has no more minions than the current one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
     /// The number (`version`) of the current revision. If it is given, the request fails when the
@@ -171,7 +171,7 @@ pub struct RollbackPreview {
     pub restored: FileRevision,
     /// The rule that has chosen that revision.
     pub rule: RollbackRule,
-    /// The work that could start hosts with another revision of the environment.
+    /// The work that could start minions with another revision of the environment.
     pub open_work: OpenWorkList,
 }
 

@@ -2,7 +2,7 @@
 
 use crate::revisions::GoodRunView;
 use crate::{Coverage, Presence};
-use saltern_model::host::{HostDrift, StateRun};
+use saltern_model::host::{DriftSummary, StateRun};
 use saltern_wire::agent::MinionProblems;
 use saltern_wire::freeze::Freeze;
 use saltern_wire::io::TransportStatus;
@@ -77,6 +77,12 @@ pub enum MinionOrder {
     Address,
     /// By the time of the last state run, with the oldest first.
     LastRun,
+    /// By the current usage of the processors, with the highest first.
+    Cpu,
+    /// By the current usage of the memory, with the highest first.
+    Memory,
+    /// By the current usage of the fullest file system, with the highest first.
+    Disk,
 }
 
 /// The accepted minions that match a query, or one page of them.
@@ -136,7 +142,7 @@ pub struct MinionView {
     pub failed_run: Option<StateRun>,
     /// The drift that plans have found and that no later run has fixed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub drift: Option<HostDrift>,
+    pub drift: Option<DriftSummary>,
     /// A description of the file system that is running out of space, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub low_disk: Option<String>,
@@ -315,7 +321,16 @@ impl MinionCounts {
 
 impl MinionOrder {
     /// All orders.
-    pub const ALL: [Self; 5] = [Self::Id, Self::Condition, Self::Os, Self::Address, Self::LastRun];
+    pub const ALL: [Self; 8] = [
+        Self::Id,
+        Self::Condition,
+        Self::Os,
+        Self::Address,
+        Self::LastRun,
+        Self::Cpu,
+        Self::Memory,
+        Self::Disk,
+    ];
 
     /// Returns the name of the order, as the API spells it.
     pub fn as_str(self) -> &'static str {
@@ -325,7 +340,15 @@ impl MinionOrder {
             Self::Os => "os",
             Self::Address => "address",
             Self::LastRun => "last_run",
+            Self::Cpu => "cpu",
+            Self::Memory => "memory",
+            Self::Disk => "disk",
         }
+    }
+
+    /// Returns whether the order is by a usage in percent, and so begins with the highest value.
+    pub fn is_by_usage(self) -> bool {
+        matches!(self, Self::Cpu | Self::Memory | Self::Disk)
     }
 }
 

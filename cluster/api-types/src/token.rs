@@ -41,7 +41,7 @@ pub struct TokenRequest {
     /// For an operator, globs of the other runners that it may start. Reading runners need none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub runners: Vec<String>,
-    /// For an operator, globs of the names of the machines that it may plan, create, adopt and
+    /// For an operator, globs of the names of the machines that it may plan, create, record and
     /// start.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub create_machines: Vec<String>,

@@ -9,7 +9,7 @@ use saltern_api_types::{AuditPage, MissingMinion, NewToken, SubmitJobRequest};
 use saltern_model::access::{Grant, Role, TokenRecord};
 use saltern_model::audit::{AuditEntry, AuditHash, AuditHead};
 use saltern_model::rollout::{RolloutPreview, RolloutRequest};
-use saltern_model::saved_command::SavedCommand;
+use saltern_model::saved_command::SavedJob;
 use saltern_model::secret::{SecretReaders, SecretRecord};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::id::TokenId;
@@ -77,8 +77,8 @@ fn confirm_plan(report: &JobChanges) -> Result<Markup, HttpError> {
     plans::confirm_body(&viewer(Role::Operator), report, &plans::ApplyForm::for_all(), request_id())
 }
 
-fn saved_command(text: &str) -> SavedCommand {
-    SavedCommand {
+fn saved_command(text: &str) -> SavedJob {
+    SavedJob {
         name: text.to_owned(),
         description: text.to_owned(),
         job: SubmitJobRequest::from_words(Target::glob(text), text, vec![text.to_owned()]),

@@ -30,7 +30,7 @@ pub fn chart_grid(graphs: &[Graph], marks: &[Mark]) -> Markup {
         }
         p.hint.mark-key {
             span { "Times are in UTC." }
-            span.script-only.wide { "Drag over a graph to zoom in." }
+            span.script-only { "Drag over a graph to zoom in." }
             @for kind in used_kinds {
                 span {
                     svg aria-hidden="true" {

@@ -238,7 +238,7 @@ fn confirmation(
 }
 
 fn redirect_to_list(freshness: &Freshness) -> Response {
-    // With `revision`, the next page waits until its master has applied this change.
+    // With `log_index`, the next page waits until its master has applied this change.
     redirect(&Path::new("/ui/freezes").query("log_index", freshness.log_index))
 }
 

@@ -750,7 +750,7 @@ pub async fn change(
         }
     };
 
-    // With `revision`, the next page waits until its master has applied this change.
+    // With `log_index`, the next page waits until its master has applied this change.
     Ok(redirect(&job_path(jid).query("log_index", freshness.log_index)))
 }
 

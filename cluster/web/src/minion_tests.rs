@@ -23,7 +23,7 @@ use saltern_api_types::statistics::{
 use saltern_api_types::{ApiError, ApiErrorCode, JobState, JobSummary};
 use saltern_model::access::Role;
 use saltern_model::event::Event;
-use saltern_model::host::{GrainChange, HostDrift, StateRun};
+use saltern_model::host::{DriftSummary, GrainChange, StateRun};
 use saltern_wire::job::{Progress, ScheduledRun};
 use saltern_wire::mine::MineEntry;
 use saltern_wire::statistics::CollectorProblem;
@@ -55,7 +55,7 @@ fn troubled_view(text: &str, conditions: &[Condition]) -> MinionView {
         labels: [(text.to_owned(), text.to_owned())].into(),
         last_run: Some(failed_run(text)),
         failed_run: Some(failed_run(text)),
-        drift: Some(HostDrift { jid: job_id(), checked: NOW, states: 2 }),
+        drift: Some(DriftSummary { jid: job_id(), checked: NOW, states: 2 }),
         low_disk: Some(text.to_owned()),
         ..minion_view(text)
     }
@@ -350,6 +350,36 @@ fn the_heading_of_the_sorted_column_reverses_its_order() {
     assert!(html.contains("aria-sort=\"descending\"><a href=\"/ui/minions?sort=os\">"), "{html}");
     assert!(html.contains("<a href=\"/ui/minions?sort=condition\">Condition<"), "{html}");
     assert_eq!(html.matches("aria-sort").count(), 1);
+}
+
+#[test]
+fn a_column_of_usage_is_first_sorted_downwards() {
+    let filter = Filter { sort: MinionOrder::Disk, ..Filter::default() };
+    let page = list_of_one("x", &[Condition::Failed]);
+
+    let html = minions::results(&viewer("x"), &filter, &listing("x", page), NOW).into_string();
+
+    assert!(html.contains("aria-sort=\"descending\"><a href=\"/ui/minions?sort=disk&"), "{html}");
+    assert!(html.contains("<a href=\"/ui/minions?sort=cpu\">Processor<"), "{html}");
+}
+
+#[test]
+fn a_page_beyond_the_end_does_not_say_that_no_minion_matches() {
+    let page = MinionList { minions: Vec::new(), ..list_of_one("x", &[Condition::Failed]) };
+    let listing = Listing { page, offset: 50, details: Vec::new() };
+
+    let html = minions::results(&viewer("x"), &Filter::default(), &listing, NOW).into_string();
+
+    assert!(html.contains("only 1 minion,") && !html.contains("No minions match"), "{html}");
+}
+
+#[test]
+fn the_browser_is_told_not_to_restore_a_selection() {
+    let listing = listing("x", list_of_one("x", &[Condition::Failed]));
+
+    let html = minions::results(&viewer("x"), &Filter::default(), &listing, NOW).into_string();
+
+    assert!(html.contains("action=\"/ui/minions\" autocomplete=\"off\""), "{html}");
 }
 
 #[test]

@@ -73,6 +73,19 @@ impl Operations {
             }
         }
 
+        // The list of rollouts is cheaper than one rollout, whose view has a row for each minion.
+        if missing.iter().any(|(kind, _)| *kind == OperationKind::Rollout) {
+            let state = State(Arc::clone(api));
+            let caller = Extension(operator.clone());
+            let query = Query(RolloutListQuery::default());
+            let answer = rollout::list(state, caller, query, Fresh::already_checked()).await;
+            for rollout in answer.map(|answer| answer.0.value).unwrap_or_default() {
+                if missing.remove(&(OperationKind::Rollout, rollout.id)) {
+                    self.add_rollout(api, &rollout);
+                }
+            }
+        }
+
         for (kind, id) in missing {
             if let Ok(Some(row)) = read_row(api, operator, kind, id).await {
                 self.0.insert(id, row);
@@ -217,7 +230,7 @@ fn job_lines(jobs: &[&JobSummary], now: LogicalTime) -> Markup {
     }
 }
 
-/// Reads one operation through the API. Returns `None` if it is not among those of the user.
+/// Reads one operation through the API. Returns `None` for the kinds that are not read one by one.
 async fn read_row(
     api: &Arc<Api>,
     operator: &Operator,
@@ -230,13 +243,6 @@ async fn read_row(
     let fresh = Fresh::already_checked();
 
     match kind {
-        OperationKind::Rollout => {
-            // The list is cheaper than one rollout, whose view has a row for each minion.
-            let query = Query(RolloutListQuery::default());
-            let all = rollout::list(state, caller, query, fresh).await?.0.value;
-            let found = all.iter().find(|rollout| rollout.id == id);
-            Ok(found.map(|rollout| OperationRow::of_rollout(api, rollout)))
-        }
         OperationKind::Orchestration => {
             let query = Query(OrchestrationQuery::default());
             let view = orchestration::show(state, caller, part, query, fresh).await?.0.value;
@@ -247,6 +253,6 @@ async fn read_row(
             let operation = machine::operation(state, caller, part, query, fresh).await?.0.value;
             Ok(Some(OperationRow::of_machines(&operation)))
         }
-        OperationKind::Adoption => Ok(None),
+        OperationKind::Rollout | OperationKind::Adoption => Ok(None),
     }
 }

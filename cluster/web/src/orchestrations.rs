@@ -375,7 +375,7 @@ pub async fn change(
         }
     };
 
-    // With `revision`, the next page waits until its master has applied this change.
+    // With `log_index`, the next page waits until its master has applied this change.
     let (freshness, summary) = Freshness::split(answer);
     Ok(redirect(&path(summary.jid).query("log_index", freshness.log_index)))
 }

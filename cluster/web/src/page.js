@@ -19,6 +19,8 @@
   const REQUEST_TIMEOUT_MS = 8000;
   // A shorter drag over a graph is a click, and does not zoom.
   const DRAG_PIXELS_MIN = 8;
+  // The same for a finger, which slips further during a tap.
+  const TOUCH_DRAG_PIXELS_MIN = 24;
   // The most events that the events page keeps.
   const ROWS_MAX = 200;
   // The most characters that are shown of an event's data.
@@ -121,15 +123,16 @@
     drag = null;
   };
 
-  // A finger reads the values instead. On a touch screen, the form chooses the period.
+  // A second finger ends the drag. So does scrolling, for which the browser cancels the pointer.
   onPlot("pointerdown", (figure, plot, event) => {
-    if (event.pointerType === "touch" || event.button !== 0) return;
-    drag = { figure, plot, startX: event.clientX };
+    endDrag();
+    if (!event.isPrimary || event.button !== 0) return;
+    drag = { figure, plot, pointerId: event.pointerId, startX: event.clientX };
     figure.classList.add("zooming");
   });
 
   document.addEventListener("pointermove", (event) => {
-    if (!drag) return;
+    if (drag?.pointerId !== event.pointerId) return;
     const [first, last] = draggedShares(event);
     const area = drag.plot.querySelector(".zoom");
     area.setAttribute("x", 100 * first + "%");
@@ -138,12 +141,12 @@
 
   // The master draws the new period. It is in the address, so the browser's Back undoes the zoom.
   document.addEventListener("pointerup", (event) => {
-    if (!drag) return;
+    if (drag?.pointerId !== event.pointerId) return;
     const [first, last] = draggedShares(event);
     const pixels = (last - first) * drag.plot.getBoundingClientRect().width;
     const { start, step, count } = drag.figure.dataset;
     endDrag();
-    if (pixels < DRAG_PIXELS_MIN) return;
+    if (pixels < (event.pointerType === "touch" ? TOUCH_DRAG_PIXELS_MIN : DRAG_PIXELS_MIN)) return;
 
     const timeAt = (share) => {
       const time = new Date(Number(start) + share * (Number(count) - 1) * Number(step));
@@ -179,7 +182,7 @@
     wholePage.indeterminate = ticked > 0 && !wholePage.checked;
     if (wholeList && !wholePage.checked) wholeList.checked = false;
 
-    const count = wholeList?.checked ? wholeList.dataset.count : ticked;
+    const count = wholeList?.checked ? wholeList.value : ticked;
     form.querySelector(".selected").textContent = count + " selected:";
   };
 
@@ -188,7 +191,7 @@
     if (form) updateSelection(form, event.target);
   });
 
-  // The browser's Back restores the ticks without an event for each.
+  // The user may have ticked boxes before this script was loaded.
   window.addEventListener("pageshow", () => {
     const form = document.querySelector(".selection");
     if (form?.querySelector(":checked")) updateSelection(form, null);

@@ -211,7 +211,7 @@ pub async fn change(
         _ => return Err(invalid("operation")),
     };
 
-    // With `revision`, the next page waits until its master has applied this change.
+    // With `log_index`, the next page waits until its master has applied this change.
     Ok(redirect(&path.query("log_index", freshness.log_index)))
 }
 

@@ -25,7 +25,7 @@ use saltern_api_types::files::{FileChange, FileView};
 use saltern_api_types::query::{DiffQuery, EnvironmentQuery, FileListQuery, MinionRevisionsQuery};
 use saltern_api_types::statistics::Unit;
 use saltern_charts::format_value;
-use saltern_model::environment::{FileRevision, current_of};
+use saltern_model::environment::{FileRevision, REVISIONS_KEPT, current_of};
 use saltern_model::rollback::History;
 use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::text::plural;
@@ -76,6 +76,8 @@ pub(super) struct Revision {
     pub(super) record: FileRevision,
     /// The newest earlier revision that the cluster keeps and that is not staged.
     pub(super) previous: Option<FileRevision>,
+    /// Whether the cluster may have dropped revisions between `previous` and this one.
+    pub(super) may_follow_gap: bool,
     /// Whether new jobs use this revision.
     pub(super) is_current: bool,
 }
@@ -173,6 +175,10 @@ impl Revision {
             p class="hint" {
                 "Compared with " a href=(earlier) { (code(previous.commit.short())) }
                 " (" (previous.subject) ")."
+                @if self.may_follow_gap {
+                    " This may include the changes of revisions in between, which the cluster no "
+                    "longer keeps."
+                }
             }
             @if shown.is_empty() { p class="empty" { "No file differs." } }
             @for change in shown { (file_change(change)) }
@@ -231,7 +237,11 @@ impl Revision {
         let previous = log.iter().find(|older| older.version < record.version && !older.is_staged);
         let previous = previous.cloned();
         let is_current = current.is_some_and(|current| current.version == record.version);
-        Ok(Self { tree, environment, record, previous, is_current })
+
+        // Beyond the newest revisions, the cluster keeps only those that are still in use.
+        let newer = log.iter().filter(|other| other.version >= record.version && !other.is_staged);
+        let may_follow_gap = newer.count() >= REVISIONS_KEPT;
+        Ok(Self { tree, environment, record, previous, may_follow_gap, is_current })
     }
 
     async fn read_changes(
@@ -352,7 +362,10 @@ fn file_change(change: &FileChange) -> Markup {
             @if !lines.is_empty() {
                 (diff_lines(lines.iter().copied()))
             } @else if change.diff.is_none() && has_other_content {
-                p class="empty" { "There is no diff, because this is not text or is too large." }
+                p class="empty" {
+                    "There is no diff. The file is not text or is too large, or the diffs above "
+                    "have reached the size limit of a page."
+                }
             }
             @if omitted > 0 {
                 p {
@@ -416,6 +429,18 @@ pub(super) mod tests {
             assert_eq!(found.is_current, version == 3);
         }
         assert!(find("7", "x").is_err());
+    }
+
+    #[test]
+    fn the_diff_of_an_old_revision_warns_that_it_may_span_several() {
+        let log: Vec<_> = (1..=21).rev().map(|number| record(number, number, "x")).collect();
+
+        for (at, warns) in [("3", false), ("2", true)] {
+            let found = Revision::find(TreeKind::Files, Environment::base(), &log, at);
+            let html = found.expect("a revision").changes(&log[20], &[]).into_string();
+
+            assert_eq!(html.contains("revisions in between"), warns, "{html}");
+        }
     }
 
     #[test]

@@ -137,7 +137,7 @@ pub async fn advance(
             let answer = rollout::start(State(api), caller, request_id, request).await?;
             let (freshness, view) = Freshness::split(answer);
 
-            // With `revision`, the next page waits until its master knows the rollout.
+            // With `log_index`, the next page waits until its master knows the rollout.
             let path = workflow_path(WorkflowKind::Rollout, view.summary.id);
             Ok(redirect(&path.query("log_index", freshness.log_index)))
         }

@@ -177,7 +177,7 @@ pub async fn change(
     let (control, _) = parse_control(form.field("operation"), wave)?;
     let answer = rollout::control(&api, caller, id, control, request_id).await?;
 
-    // With `revision`, the next page waits until its master has applied this change.
+    // With `log_index`, the next page waits until its master has applied this change.
     Ok(redirect(&rollout_path(id).query("log_index", answer.0.log_index.0)))
 }
 

@@ -136,7 +136,7 @@ pub(super) async fn start_job(
             .await?;
     let (freshness, submitted) = Freshness::split(answer);
 
-    // With `revision`, the next page waits until its master knows the job.
+    // With `log_index`, the next page waits until its master knows the job.
     Ok(redirect(&job_path(submitted.jid).query("log_index", freshness.log_index)))
 }
 

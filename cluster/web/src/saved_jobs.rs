@@ -17,7 +17,7 @@ use saltern_api::http::{HttpError, JsonBody, Operator, PathPart};
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::{Api, saved_command};
 use saltern_model::access::Role;
-use saltern_model::saved_command::{SaveCommandRequest, SavedCommand};
+use saltern_model::saved_command::{SaveJobRequest, SavedJob};
 use saltern_wire::RequestId;
 use saltern_wire::text::{plural, truncate};
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub async fn save(
     Extension(form): Extension<PostedForm>,
 ) -> Result<Response, HttpError> {
     let request_id = ClientRequestId::new(form.field("request").parse::<RequestId>()?);
-    let request = SaveCommandRequest {
+    let request = SaveJobRequest {
         name: form.field("name").trim().to_owned(),
         description: form.field("description").trim().to_owned(),
         job: form.parse::<JobForm>()?.normalized().to_request()?,
@@ -83,7 +83,7 @@ pub async fn delete(
 }
 
 /// Renders the saved `commands`. Each name leads to the preview of its job.
-pub(super) fn list_body(viewer: &Viewer, commands: &[SavedCommand]) -> Markup {
+pub(super) fn list_body(viewer: &Viewer, commands: &[SavedJob]) -> Markup {
     let is_admin = viewer.has_role(Role::Admin);
     let mut columns = vec!["Name", "Call", "~Target", "~Saved by"];
     columns.extend(is_admin.then_some("Action"));
@@ -131,11 +131,7 @@ pub(super) fn save_form(viewer: &Viewer, job: &JobForm, request_id: RequestId) -
 }
 
 /// Renders the saved job that is about to be deleted, and the form that deletes it.
-pub(super) fn deletion_body(
-    viewer: &Viewer,
-    command: &SavedCommand,
-    request_id: RequestId,
-) -> Markup {
+pub(super) fn deletion_body(viewer: &Viewer, command: &SavedJob, request_id: RequestId) -> Markup {
     html! {
         p class="call" { (code(command.call_text())) }
         dl class="facts" {
@@ -155,7 +151,7 @@ pub(super) fn deletion_body(
     }
 }
 
-fn deletion_path(command: &SavedCommand) -> Path {
+fn deletion_path(command: &SavedJob) -> Path {
     Path::new("/ui/saved-jobs").segment(&command.name).segment("delete")
 }
 

@@ -170,7 +170,7 @@ pub async fn revoke(
     let request_id = ClientRequestId::new(form.field("request").parse::<RequestId>()?);
     let answer = token::revoke(state, operator, id, request_id).await?;
 
-    // With `revision`, the next page waits until its master has applied this change.
+    // With `log_index`, the next page waits until its master has applied this change.
     Ok(redirect(&Path::new("/ui/tokens").query("log_index", answer.0.log_index.0)))
 }
 

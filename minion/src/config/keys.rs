@@ -355,7 +355,7 @@ saltern_config_loader::keys! {
             state_time_limit_seconds: u64,
 
             /// Whether every state run is a dry run, unless it is called with `test=False`. Plans,
-            /// deployments and `startup_states` are then not applied, and fail.
+            /// `saltern apply --queue` and `startup_states` then apply nothing, and fail.
             #[key(Boolean, default = "false")]
             test: bool,
 
@@ -395,11 +395,11 @@ saltern_config_loader::keys! {
             #[key(Mapping, default = "{}", example = "{state_output: changes}")]
             cli_defaults: Map,
 
-            /// Whether the next state run performs a `watch`, `listen` or `onchanges` reaction that
-            /// failed or never ran. With `false`, such a reaction is forgotten, and enabling a
-            /// running service stands in for its restart, both as in Salt.
+            /// Whether the next state run performs the owed states: those that `watch`, `listen` or
+            /// `onchanges` triggered, but that failed or never ran. With `false`, they are
+            /// forgotten, and enabling a running service stands in for its restart, as in Salt.
             #[key(Boolean, default = "true")]
-            state_remember_reactions: bool,
+            state_remember_owed: bool,
 
             /// Whether a highstate sends the masters what its templates have learned from this
             /// host, such as the output of `cmd.run`, for `saltern plan --branch`. With `false`,

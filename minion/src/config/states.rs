@@ -79,7 +79,7 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
         ("schedule", json!(keys.schedule)),
         ("beacons", json!(keys.beacons)),
         ("startup_states", json!(keys.startup_states)),
-        ("state_remember_reactions", json!(keys.state_remember_reactions)),
+        ("state_remember_owed", json!(keys.state_remember_owed)),
         ("record_template_answers", json!(keys.record_template_answers)),
         ("state_root", json!(keys.state_root)),
         ("cloud_config_dir", json!(keys.cloud_config_dir)),

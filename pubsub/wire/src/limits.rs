@@ -58,8 +58,9 @@ pub const RETURN_BATCH_BYTES_MAX: usize = 256 * 1024;
 /// The flow-control window for job returns, in bytes: the amount of unacknowledged returns that a
 /// minion may send without first asking its master for permission to send more (credit).
 ///
-/// It fits dozens of ordinary returns. The windows of all minions of a master add up to less than
-/// half the capacity of the master's queue of returns.
+/// It fits dozens of ordinary returns. The windows of 2,048 minions add up to half the capacity of
+/// a master's queue of returns. If more minions fill that queue, the master refuses their returns,
+/// and they send them again.
 pub const RETURN_WINDOW_BYTES: usize = 16 * 1024;
 
 /// The number of bytes added to the body of each return part when the size of returns is counted.

@@ -115,7 +115,7 @@ pub enum ChangeCause {
     Triggered,
     /// The state is a command that runs every time.
     Recurring,
-    /// An earlier run made a change, and this state's reaction to it failed or never ran.
+    /// An earlier run made a change, and this state, which it triggered, failed or never ran.
     Owed,
     /// The state would change a stock minion, which cannot tell an intended change from drift.
     IntendedOrDrift,

@@ -6,7 +6,7 @@ use saltern_wire::{JobId, LogicalTime, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The summary of one state run on one host. It outlives the job in the job cache.
+/// The summary of one state run on one minion. It outlives the job in the job cache.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StateRun {
     /// The id of the job.
@@ -28,9 +28,9 @@ pub struct StateRun {
     pub error: Option<String>,
 }
 
-/// The extent of the drift on one host.
+/// The extent of the drift on one minion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct HostDrift {
+pub struct DriftSummary {
     /// The id of the newest plan that found some of the drift.
     pub jid: JobId,
     /// The cluster time at which the minion returned its result for that plan.

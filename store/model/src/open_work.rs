@@ -1,4 +1,4 @@
-//! The open work that could still start hosts with an environment that is frozen or rolled back
+//! The open work that could still start minions with an environment that is frozen or rolled back
 //! (ADR 130).
 
 use saltern_wire::JobId;
@@ -16,7 +16,7 @@ pub enum WorkKind {
     Orchestration,
     /// A rollout.
     Rollout,
-    /// A job that cannot be paused, such as a deployment that waits for offline hosts.
+    /// A job that cannot be paused, such as a deployment that waits for offline minions.
     WaitingJob,
     /// An ordered job of a reactor rule. A freeze ends it instead of pausing it, because a paused
     /// job would hold up the rule's later jobs.
@@ -39,7 +39,7 @@ impl WorkKind {
     }
 }
 
-/// A job, an orchestration or a rollout that has hosts left to start.
+/// A job, an orchestration or a rollout that has minions left to start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenWork {
     /// The id of the work.
@@ -51,7 +51,7 @@ pub struct OpenWork {
     pub is_spared: bool,
 }
 
-/// A job, an orchestration or a rollout that has hosts left to start, as operators see it.
+/// A job, an orchestration or a rollout that has minions left to start, as operators see it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OpenWorkView {
     /// The id of the work.
@@ -105,7 +105,7 @@ impl fmt::Display for OpenWorkView {
     }
 }
 
-/// The open work that could start hosts with an environment, as far as the caller may read it.
+/// The open work that could start minions with an environment, as far as the caller may read it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OpenWorkList {
     /// The orchestrations and rollouts, and then the jobs.

@@ -27,9 +27,9 @@ pub struct History<'a> {
 pub enum RollbackRule {
     /// The operator has named the revision.
     Named,
-    /// It is the newest earlier revision that a host has as its last good one.
+    /// It is the newest earlier revision that a minion has as its last good one.
     LastGood,
-    /// No host has an earlier revision as its last good one, so it is the previous revision.
+    /// No minion has an earlier revision as its last good one, so it is the previous revision.
     Previous,
 }
 

@@ -26,7 +26,7 @@ const JOB_JSON_BYTES_MAX: usize = 8 * 1024;
 /// A request to save a job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct SaveCommandRequest {
+pub struct SaveJobRequest {
     /// The unique name of the saved job.
     pub name: String,
     /// One line that says what the saved job is for.
@@ -41,7 +41,7 @@ pub struct SaveCommandRequest {
 
 /// A request for a job that the cluster stores under a name.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct SavedCommand {
+pub struct SavedJob {
     /// The unique name of the saved job.
     pub name: String,
     /// One line that says what the saved job is for. It may be empty.
@@ -54,11 +54,11 @@ pub struct SavedCommand {
     pub saved_by: String,
 }
 
-impl Encoded for SavedCommand {
+impl Encoded for SavedJob {
     const KIND: u8 = 246;
 }
 
-/// The reason why a command cannot be saved.
+/// The reason why a job cannot be saved.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum SaveCommandError {
     /// The name is not a plain word. The value is the explanation.
@@ -81,7 +81,7 @@ pub enum SaveCommandError {
     Option(String),
 }
 
-impl SaveCommandRequest {
+impl SaveJobRequest {
     /// Checks the name, the description, and the size and options of the job.
     ///
     /// Fails with the first of them that is invalid.
@@ -112,11 +112,11 @@ impl SaveCommandRequest {
     }
 }
 
-impl SavedCommand {
-    /// Returns whether a token with `grant` may read this command.
+impl SavedJob {
+    /// Returns whether a token with `grant` may read this saved job.
     ///
     /// The target and the arguments can reveal something about any minion. A token that is limited
-    /// to some minions therefore sees a command only if its target is one of the token's own
+    /// to some minions therefore sees a job only if its target is one of the token's own
     /// patterns, or consists of ids that the token may read.
     pub fn is_readable_with(&self, grant: &Grant) -> bool {
         let scope = grant.read_scope();
@@ -153,7 +153,7 @@ impl SavedCommand {
 }
 
 #[cfg(test)]
-saltern_formats::fixtures!(saltern_wire::codec, "wire-saved-command" => SavedCommand);
+saltern_formats::fixtures!(saltern_wire::codec, "wire-saved-command" => SavedJob);
 
 #[cfg(test)]
 mod tests {
@@ -161,19 +161,19 @@ mod tests {
     use crate::access::Role;
     use saltern_wire::target::Target;
 
-    fn request(argument: &str) -> SaveCommandRequest {
+    fn request(argument: &str) -> SaveJobRequest {
         let job = SubmitJobRequest::from_words(Target::glob("*"), "cmd.run", vec![argument.into()]);
-        SaveCommandRequest { name: "a".into(), description: String::new(), job, replace: false }
+        SaveJobRequest { name: "a".into(), description: String::new(), job, replace: false }
     }
 
     #[test]
     fn a_command_is_checked_before_it_is_saved() {
         assert_eq!(request("uptime").check(), Ok(()));
 
-        let named = SaveCommandRequest { name: "two words".into(), ..request("uptime") };
+        let named = SaveJobRequest { name: "two words".into(), ..request("uptime") };
         assert!(matches!(named.check(), Err(SaveCommandError::Name(_))));
 
-        let described = SaveCommandRequest { description: "a\nb".into(), ..request("uptime") };
+        let described = SaveJobRequest { description: "a\nb".into(), ..request("uptime") };
         assert_eq!(described.check(), Err(SaveCommandError::Description));
 
         let large = request(&"x".repeat(JOB_JSON_BYTES_MAX));
@@ -197,7 +197,7 @@ mod tests {
             (TargetKind::List, "web-1,db-1", false),
             (TargetKind::Regex, "web-*", false),
         ] {
-            let command = SavedCommand {
+            let command = SavedJob {
                 name: "a".into(),
                 description: String::new(),
                 job: SubmitJobRequest::from_words(Target::new(kind, expression), "a.b", Vec::new()),

@@ -1,4 +1,4 @@
-//! Finds and pauses the open work that could still start hosts with an environment, when that is
+//! Finds and pauses the open work that could still start minions with an environment, when that is
 //! frozen or rolled back (ADR 130).
 //!
 //! # Invariants
@@ -49,8 +49,8 @@ enum Reach {
     Indirect,
 }
 
-/// Pauses, on behalf of `actor`, the work that could start hosts with a revision of an environment
-/// other than `restored`. Returns that work, including what is only named.
+/// Pauses, on behalf of `actor`, the work that could start minions with a revision of an
+/// environment other than `restored`. Returns that work, including what is only named.
 ///
 /// Fails only on a storage error.
 pub(super) fn pause(
@@ -168,7 +168,7 @@ fn pause_one(tx: &mut Transaction<'_>, work: OpenWork, by: &str) -> Result<(), S
     }
 }
 
-/// Returns the work that could start hosts with an `unwanted` revision, even if it is paused.
+/// Returns the work that could start minions with an `unwanted` revision, even if it is paused.
 /// Workflows come first, because an orchestration resumes only the jobs that it has paused itself.
 ///
 /// Fails only on a storage error.

@@ -8,7 +8,7 @@ use crate::table::saved_command;
 use saltern_model::access::Actor;
 use saltern_model::audit::AuditTarget;
 use saltern_model::refusal::JobRefusal;
-use saltern_model::saved_command::{SAVED_COMMANDS_MAX, SaveCommandRequest, SavedCommand};
+use saltern_model::saved_command::{SAVED_COMMANDS_MAX, SaveJobRequest, SavedJob};
 use saltern_wire::value::check_depth;
 
 /// Applies a change to the saved jobs.
@@ -36,7 +36,7 @@ pub(super) fn apply(
 pub(super) fn describe(change: &SavedCommandChange) -> (&'static str, AuditTarget) {
     match change {
         SavedCommandChange::Save { request } => {
-            let SaveCommandRequest { name, job, .. } = &**request;
+            let SaveJobRequest { name, job, .. } = &**request;
             (
                 "saved_job.create",
                 AuditTarget::SavedCommand {
@@ -52,10 +52,10 @@ pub(super) fn describe(change: &SavedCommandChange) -> (&'static str, AuditTarge
 
 fn save(
     tx: &mut Transaction<'_>,
-    request: &SaveCommandRequest,
+    request: &SaveJobRequest,
     actor: Option<&Actor>,
 ) -> Result<(), ApplyError> {
-    let SaveCommandRequest { name, description, job, replace } = request;
+    let SaveJobRequest { name, description, job, replace } = request;
     check_depth(job.arguments.iter().chain(job.keywords.values()))
         .map_err(CommandError::TooDeep)?;
     request.check().map_err(JobRefusal::InvalidSavedCommand)?;
@@ -68,7 +68,7 @@ fn save(
         return Err(JobRefusal::TooManySavedCommands.into());
     }
 
-    let command = SavedCommand {
+    let command = SavedJob {
         name: name.clone(),
         description: description.clone(),
         job: job.clone(),

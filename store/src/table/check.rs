@@ -107,7 +107,7 @@ fn check_by_table(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), StoreE
             decode_value::<super::freeze::FreezeRow>(table, row).map(drop)
         }
         Table::Pillar if super::saved_command::is_subject(key_subject) => {
-            decode_value::<saltern_model::saved_command::SavedCommand>(table, row).map(drop)
+            decode_value::<saltern_model::saved_command::SavedJob>(table, row).map(drop)
         }
         Table::Pillar => super::pillar::check(key_subject, row),
         // A master's row key is its 8-byte id.

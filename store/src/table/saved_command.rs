@@ -4,7 +4,7 @@
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
-use saltern_model::saved_command::SavedCommand;
+use saltern_model::saved_command::SavedJob;
 
 /// The byte that follows the shard prefix in the row key of a saved job.
 const KEY_TAG: u8 = b'j';
@@ -17,20 +17,20 @@ pub(crate) fn is_subject(subject: &[u8]) -> bool {
 /// Returns the saved job `name`, if it exists.
 ///
 /// Fails if the row cannot be read or decoded.
-pub(crate) fn get(read: &impl Read, name: &str) -> Result<Option<SavedCommand>, StoreError> {
+pub(crate) fn get(read: &impl Read, name: &str) -> Result<Option<SavedJob>, StoreError> {
     super::get(read, Table::Pillar, &key(name))
 }
 
 /// Returns all saved jobs, sorted by name.
 ///
 /// Fails if a row cannot be read or decoded.
-pub(crate) fn all(read: &impl Read) -> Result<Vec<SavedCommand>, StoreError> {
+pub(crate) fn all(read: &impl Read) -> Result<Vec<SavedJob>, StoreError> {
     let range = KeyRange::prefix(key(""));
     let rows = read.scan(Table::Pillar, &range, Direction::Forward, usize::MAX)?;
     rows.iter().map(|(row_key, row)| super::decode(Table::Pillar, row_key, row)).collect()
 }
 
-pub(crate) fn put(overlay: &mut Overlay, command: &SavedCommand) {
+pub(crate) fn put(overlay: &mut Overlay, command: &SavedJob) {
     overlay.put(Table::Pillar, key(&command.name), saltern_wire::encode(command));
 }
 

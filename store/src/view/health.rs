@@ -4,7 +4,7 @@ use crate::error::StoreError;
 use crate::table::health::{self, PlanFinding, RETENTION};
 use crate::table::meta;
 use crate::tables::Tables;
-use saltern_model::host::{GrainChange, HostDrift, StateRun};
+use saltern_model::host::{DriftSummary, GrainChange, StateRun};
 use saltern_wire::Ordinal;
 use saltern_wire::opaque::Opaque;
 
@@ -36,10 +36,10 @@ pub struct FailureTotals {
 
 impl HealthRecord {
     /// Returns the extent of the minion's drift, or `None` if it has none.
-    pub fn drift(&self) -> Option<HostDrift> {
+    pub fn drift(&self) -> Option<DriftSummary> {
         let newest = self.plans.iter().rfind(|plan| plan.drifted.count() > 0)?;
         let states = self.plans.iter().map(|plan| plan.drifted.count()).sum();
-        Some(HostDrift { jid: newest.jid, checked: newest.checked, states })
+        Some(DriftSummary { jid: newest.jid, checked: newest.checked, states })
     }
 }
 

@@ -117,7 +117,7 @@ pub fn sample_commands(opened: LogicalTime) -> Vec<(&'static str, Command)> {
         ("machine_stop", json!({"stop": ["a"]})),
         ("machine_query", json!("query")),
         ("machine_prune", json!({"prune": [id]})),
-        ("machine_adopt", json!({"adopt": [id]})),
+        ("machine_adopt", json!({"record": [id]})),
         ("machine_forget", json!({"forget": ["a"]})),
         ("machine_cancel", json!({"cancel": jid})),
     ];
@@ -565,7 +565,7 @@ fn an_unrecorded_instance_is_adopted_instead_of_created_again() {
     world.instances.push(instance(9, id, "a"));
 
     assert_task_failed(&world.run(apply(&["a"])), 0, "no record of it");
-    assert_eq!(statuses(&world.run(json!({"adopt": [id]}))), [Changed]);
+    assert_eq!(statuses(&world.run(json!({"record": [id]}))), [Changed]);
     assert_eq!(statuses(&world.run(apply(&["a"]))), [Unchanged]);
     assert_eq!(world.orders, []);
 }
@@ -603,7 +603,7 @@ fn a_token_needs_its_own_permission_for_each_step() {
         apply(&["a", "b"]),
         json!({"destroy": ["a"]}),
         json!({"prune": [orphan]}),
-        json!({"adopt": [orphan]}),
+        json!({"record": [orphan]}),
         json!({"cancel": query}),
         json!({"cancel": others}),
     ] {

@@ -3,7 +3,7 @@
 use crate::wording::refusal_kind;
 use crate::world::{TestReplica, TestStorage, bootstrap_at};
 use saltern_model::access::{Actor, Role};
-use saltern_model::saved_command::{SAVED_COMMANDS_MAX, SaveCommandRequest};
+use saltern_model::saved_command::{SAVED_COMMANDS_MAX, SaveJobRequest};
 use saltern_store::command::{Command, RefusalKind, SavedCommandChange};
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::submission::SubmitJobRequest;
@@ -17,8 +17,7 @@ fn new_replica(storage: &TestStorage) -> TestReplica {
 
 fn save(name: &str, argument: &str, replace: bool) -> Command {
     let job = SubmitJobRequest::from_words(Target::glob("*"), "cmd.run", vec![argument.into()]);
-    let request =
-        SaveCommandRequest { name: name.into(), description: String::new(), job, replace };
+    let request = SaveJobRequest { name: name.into(), description: String::new(), job, replace };
     Command::Saved(SavedCommandChange::Save { request: Box::new(request) })
 }
 

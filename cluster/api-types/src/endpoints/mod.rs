@@ -87,7 +87,7 @@ use saltern_model::freeze::{FreezeView, UnfreezeResult};
 use saltern_model::host::{GrainChange, StateRun};
 use saltern_model::label::LabelChange;
 use saltern_model::rollout::{RolloutPreview, RolloutRequest, RolloutSummary, RolloutView};
-use saltern_model::saved_command::{SaveCommandRequest, SavedCommand};
+use saltern_model::saved_command::{SaveJobRequest, SavedJob};
 use saltern_model::secret::SecretRecord;
 use saltern_model::settings::Settings;
 use saltern_model::webhook::Webhook;
@@ -305,13 +305,13 @@ declare! {
     RemoveBinary { sha256: BinaryId } = DELETE "/v1/binaries/{sha256}" -> Answer<BinaryId>;
 
     /// List the saved jobs.
-    ListSavedJobs = GET "/v1/saved-jobs" -> Answer<Vec<SavedCommand>>;
+    ListSavedJobs = GET "/v1/saved-jobs" -> Answer<Vec<SavedJob>>;
 
     /// Save a job under a name.
-    SaveJob = POST "/v1/saved-jobs" body(SaveCommandRequest) -> Answer<String>;
+    SaveJob = POST "/v1/saved-jobs" body(SaveJobRequest) -> Answer<String>;
 
     /// Get a saved job.
-    ShowSavedJob { name: String } = GET "/v1/saved-jobs/{name}" -> Answer<SavedCommand>;
+    ShowSavedJob { name: String } = GET "/v1/saved-jobs/{name}" -> Answer<SavedJob>;
 
     /// Delete a saved job.
     DeleteSavedJob { name: String } = DELETE "/v1/saved-jobs/{name}" -> Answer<String>;

@@ -298,7 +298,7 @@ fn open_work_of(
 }
 
 /// Handles `POST /v1/files/freeze`: freezes an environment against new revisions, and pauses the
-/// open work that could start hosts with it.
+/// open work that could start minions with it.
 ///
 /// Fails if the caller may not roll the environment back, if it does not exist, if the reason is
 /// invalid, or if the change cannot be committed.

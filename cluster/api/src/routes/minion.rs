@@ -13,6 +13,7 @@ use axum::extract::State;
 use roaring::RoaringBitmap;
 use saltern_api_types::minion::{Condition, MinionCounts, MinionOrder, RECENT_RUN_PERIOD};
 use saltern_api_types::query::MinionQuery;
+use saltern_api_types::statistics::HostSummary;
 use saltern_api_types::{ApiErrorCode, MinionList, MinionView, Presence};
 use saltern_model::host::{GrainChange, StateRun};
 use saltern_model::key::KeyState;
@@ -21,6 +22,7 @@ use saltern_wire::master::{MasterList, master_name};
 use saltern_wire::stock::MinionKind;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{LogicalTime, Map, MinionId, Ordinal, Value, cast};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -209,7 +211,8 @@ pub(super) async fn find(
             }
         }
 
-        sort(&mut minions, query.sort.unwrap_or_default(), query.descending);
+        let summary_of = |ordinal| api.summaries.get(ordinal);
+        sort(&mut minions, query.sort.unwrap_or_default(), query.descending, summary_of);
         let matching = cast::saturating::<u32>(minions.len());
         let offset = query.offset.unwrap_or(0);
         let limit = query.limit.unwrap_or(u32::MAX);
@@ -405,7 +408,25 @@ fn has_words(tables: &Tables, minion: &MinionView, words: &[String]) -> Result<b
 }
 
 /// Sorts `minions` by `order`. Minions that compare equal are in ascending order of their ids.
-fn sort(minions: &mut [MinionView], order: MinionOrder, descending: bool) {
+///
+/// In an order by usage, the minions without a current figure come last in both directions.
+fn sort(
+    minions: &mut [MinionView],
+    order: MinionOrder,
+    descending: bool,
+    summary_of: impl Fn(Ordinal) -> Option<Arc<HostSummary>>,
+) {
+    // The figures are copied first, because a sort may panic if its keys change while it runs.
+    let mut usages = BTreeMap::new();
+    if order.is_by_usage() {
+        for minion in minions.iter() {
+            let percent =
+                summary_of(minion.ordinal).and_then(|summary| usage_percent(&summary, order));
+            usages.extend(percent.map(|percent| (minion.ordinal, percent)));
+        }
+    }
+
+    let usage = |minion: &MinionView| usages.get(&minion.ordinal).copied();
     let last_run = |minion: &MinionView| minion.last_run.as_ref().map(|run| run.time);
     let address = |minion: &MinionView| minion.address.as_deref()?.parse::<IpAddr>().ok();
 
@@ -416,10 +437,29 @@ fn sort(minions: &mut [MinionView], order: MinionOrder, descending: bool) {
             MinionOrder::Os => one.os.cmp(&other.os),
             MinionOrder::Address => address(one).cmp(&address(other)),
             MinionOrder::LastRun => last_run(one).cmp(&last_run(other)),
+            MinionOrder::Cpu | MinionOrder::Memory | MinionOrder::Disk => {
+                usage(other).unwrap_or_default().total_cmp(&usage(one).unwrap_or_default())
+            }
         };
         let ordering = if descending { ordering.reverse() } else { ordering };
-        ordering.then_with(|| one.id.cmp(&other.id))
+        let unknown_last = usage(one).is_none().cmp(&usage(other).is_none());
+        unknown_last.then(ordering).then_with(|| one.id.cmp(&other.id))
     });
+}
+
+/// Returns the figure of `summary` by which `order` sorts, or `None` if there is no current one.
+fn usage_percent(summary: &HostSummary, order: MinionOrder) -> Option<f64> {
+    let percent = match order {
+        MinionOrder::Cpu => summary.cpu_percent,
+        MinionOrder::Memory => summary.memory_percent,
+        MinionOrder::Disk => summary.fullest.as_ref().map(|usage| usage.used_percent),
+        MinionOrder::Id
+        | MinionOrder::Condition
+        | MinionOrder::Os
+        | MinionOrder::Address
+        | MinionOrder::LastRun => None,
+    };
+    percent.filter(|_| summary.is_current)
 }
 
 /// Adds the version that a minion has last reported, if no session tells it. This decodes all the
@@ -501,12 +541,40 @@ mod tests {
         let sorted = |descending| {
             let mut minions =
                 [minion("c", "10.0.0.9"), minion("a", "10.0.0.10"), minion("b", "10.0.0.9")];
-            sort(&mut minions, MinionOrder::Address, descending);
+            sort(&mut minions, MinionOrder::Address, descending, |_| None);
             minions.map(|minion| minion.id.to_string())
         };
 
         assert_eq!(sorted(false), ["b", "c", "a"]);
         assert_eq!(sorted(true), ["a", "b", "c"]);
+    }
+
+    #[test]
+    fn an_order_by_usage_begins_with_the_highest_and_ends_with_the_silent_minions() {
+        // Minion 0 has never reported, and minion 3 has stopped.
+        let summary_of = |Ordinal(number): Ordinal| -> Option<Arc<HostSummary>> {
+            let summary = json!({
+                "sampled": 0, "is_current": number != 3,
+                "cpu_percent": number, "memory_percent": 100 - number,
+                "fullest": {
+                    "mountpoint": "/", "size_bytes": 1, "available_bytes": 1, "used_percent": 7,
+                },
+            });
+            (number > 0).then(|| Arc::new(serde_json::from_value(summary).expect("a summary")))
+        };
+        let sorted = |order, descending| {
+            let mut minions = [3, 2, 1, 0].map(|number| {
+                let id = MinionId::new(format!("web-{number}")).expect("an id");
+                MinionView::new(id, Ordinal(number), Presence::Connected)
+            });
+            sort(&mut minions, order, descending, summary_of);
+            minions.map(|minion| minion.ordinal.0)
+        };
+
+        assert_eq!(sorted(MinionOrder::Cpu, false), [2, 1, 0, 3]);
+        assert_eq!(sorted(MinionOrder::Cpu, true), [1, 2, 0, 3]);
+        assert_eq!(sorted(MinionOrder::Memory, false), [1, 2, 0, 3]);
+        assert_eq!(sorted(MinionOrder::Disk, true), [1, 2, 0, 3]);
     }
 
     #[test]

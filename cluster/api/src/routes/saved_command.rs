@@ -11,7 +11,7 @@ use axum::extract::State;
 use saltern_api_types::{ApiErrorCode, SubmitJobRequest};
 use saltern_delivery::submit;
 use saltern_model::access::Role;
-use saltern_model::saved_command::{SaveCommandRequest, SavedCommand};
+use saltern_model::saved_command::{SaveJobRequest, SavedJob};
 use saltern_model::sealed_call::{fill_in_saved, saved_command_of, seal_saved_call};
 use saltern_store::command::{Command, SavedCommandChange};
 use saltern_wire::function::Invocation;
@@ -27,7 +27,7 @@ pub async fn list(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     _: Fresh,
-) -> ApiResult<Vec<SavedCommand>> {
+) -> ApiResult<Vec<SavedJob>> {
     let grant = api.pusher(&operator).grant;
     api.read_unpinned(move |_, tables| {
         let mut commands = tables.saved_commands()?;
@@ -45,7 +45,7 @@ pub async fn show(
     Extension(operator): Extension<Operator>,
     PathPart(name): PathPart,
     _: Fresh,
-) -> ApiResult<SavedCommand> {
+) -> ApiResult<SavedJob> {
     let grant = api.pusher(&operator).grant;
     api.read(move |_, tables| {
         let command = tables.saved_command(&name)?;
@@ -68,7 +68,7 @@ pub async fn save(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     request_id: ClientRequestId,
-    JsonBody(mut request): JsonBody<SaveCommandRequest>,
+    JsonBody(mut request): JsonBody<SaveJobRequest>,
 ) -> ApiResult<String> {
     // Refuse a job that could never be submitted. The first check limits the work of the others.
     request.check().map_err(invalid)?;
@@ -151,7 +151,7 @@ fn repeats(job: &SubmitJobRequest, saved: &SubmitJobRequest) -> bool {
 }
 
 /// Returns `command` with its sensitive arguments masked.
-fn masked(mut command: SavedCommand) -> SavedCommand {
+fn masked(mut command: SavedJob) -> SavedJob {
     sensitive::mask(&mut command.job.arguments, &mut command.job.keywords);
     command
 }

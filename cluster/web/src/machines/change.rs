@@ -80,7 +80,7 @@ pub async fn start(
     let request = form.parse::<ChangeForm>()?.parse()?.request;
     let answer = machine::start(state, operator, request_id, JsonBody(request)).await?;
 
-    // With `revision`, the next page waits until its master has applied this change.
+    // With `log_index`, the next page waits until its master has applied this change.
     let (freshness, operation) = Freshness::split(answer);
     Ok(redirect(&machine_operation_path(operation.jid).query("log_index", freshness.log_index)))
 }

@@ -108,7 +108,6 @@ pub(super) fn summary(operation: &Operation) -> String {
     let request = &operation.request;
     let verb = match request.function().trim_start_matches("machine.") {
         "apply" => "create",
-        "adopt" => "record",
         other => other,
     };
 

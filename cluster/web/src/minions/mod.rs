@@ -302,7 +302,9 @@ pub(super) fn results(
         (sorting_heading(filter, MinionOrder::Address, "Address", Some("wide")))
         th scope="col" class="wide" { "Labels" }
         (sorting_heading(filter, MinionOrder::LastRun, "Last state run", None))
-        @for name in ["Processor", "Memory", "Disk"] { th scope="col" class="wide" { (name) } }
+        (sorting_heading(filter, MinionOrder::Cpu, "Processor", Some("wide")))
+        (sorting_heading(filter, MinionOrder::Memory, "Memory", Some("wide")))
+        (sorting_heading(filter, MinionOrder::Disk, "Disk", Some("wide")))
     };
     let rows = html! {
         @for (minion, details) in page.minions.iter().zip(&listing.details) {
@@ -316,6 +318,11 @@ pub(super) fn results(
         (offline_caveat(page.coverage()))
         @if !page.minions.is_empty() {
             (selection::form(viewer, filter, page, table))
+        } @else if page.matching > 0 {
+            p class="empty" {
+                "The list has only " (plural(page.matching, "minion")) ", so this page is empty. "
+                a href=(filter.path()) { "Show the first page" }
+            }
         } @else if page.counts.all == 0 && filter.criteria().is_empty() {
             p class="empty" {
                 "There are no minions yet. A minion appears when its "
@@ -339,7 +346,8 @@ pub(super) fn results(
 /// order, its link reverses it.
 fn sorting_heading(filter: &Filter, order: MinionOrder, name: &str, class: Option<&str>) -> Markup {
     let is_current = filter.sort == order;
-    let direction = if filter.descending { "descending" } else { "ascending" };
+    let is_highest_first = filter.descending != order.is_by_usage();
+    let direction = if is_highest_first { "descending" } else { "ascending" };
     let sorted =
         Filter { sort: order, descending: is_current && !filter.descending, ..filter.clone() };
 

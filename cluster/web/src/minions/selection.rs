@@ -5,7 +5,7 @@
 
 use super::Filter;
 use crate::components::hidden_field;
-use crate::forms::{CHECKED, invalid};
+use crate::forms::invalid;
 use crate::html::Path;
 use crate::session::{Viewer, redirect};
 use axum::Extension;
@@ -43,8 +43,8 @@ const ACTIONS: [(Action, &str, &str, Role); 5] = [
 pub(super) struct Selection {
     action: Action,
     ids: BTreeSet<MinionId>,
-    /// Whether the selection is all minions that pass the filter, on every page.
-    is_whole_list: bool,
+    /// The length of the list as the user saw it, if the user has selected all its pages.
+    whole_list_length: Option<u32>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,7 +59,7 @@ enum Action {
 impl Selection {
     /// Reads the query `parameters` of the list. Returns `None` if they name no action.
     ///
-    /// Fails with `Invalid` if the action is unknown or an id is malformed.
+    /// Fails with `Invalid` if the action is unknown, or if an id or the length is malformed.
     pub(super) fn parse(parameters: &[(String, String)]) -> Result<Option<Self>, HttpError> {
         let values_of = |wanted: &'static str| {
             let named = parameters.iter().filter(move |(name, _)| name == wanted);
@@ -76,35 +76,65 @@ impl Selection {
         // The check box in the table's heading has all ids of its page as its value.
         let ids = values_of("minion").flat_map(|value| value.split(',')).map(MinionId::new);
         let ids = ids.collect::<Result<BTreeSet<_>, _>>().map_err(invalid)?;
-        let is_whole_list = values_of("whole_list").any(|value| value == CHECKED);
-        Ok(Some(Self { action, ids, is_whole_list }))
+
+        let length = values_of("whole_list").next().map(str::parse::<u32>).transpose();
+        let whole_list_length =
+            length.map_err(|_| invalid("whole_list is not a number; reload the list"))?;
+        Ok(Some(Self { action, ids, whole_list_length }))
     }
 
     /// Redirects to the form of the action. `filter` is that of the list.
     ///
-    /// Fails with `Invalid` if no minion is selected, or too many to be named in an address. Also
-    /// fails if the API cannot list the minions.
+    /// Fails with `Invalid` if no minion is selected, if there are too many to be named in an
+    /// address, or if the list has grown. Also fails if the API cannot list the minions.
     pub(super) async fn follow(
-        mut self,
+        self,
         api: &Arc<Api>,
         operator: Extension<Operator>,
         filter: &Filter,
         fresh: Fresh,
     ) -> Result<Response, HttpError> {
-        if !self.is_whole_list {
+        if self.whole_list_length.is_none() {
             return Ok(redirect(&self.path_with_list()?));
         }
-        if let Some(expression) = filter.as_target() {
-            return Ok(redirect(&self.action.path("compound", &expression, &expression)));
+
+        // For a limited token, the target can also match minions that its list does not show.
+        if operator.scope.is_unrestricted()
+            && let Some(path) = self.path_with_target(filter)
+        {
+            return Ok(redirect(&path));
         }
 
         let query = Query(MinionQuery { limit: Some(LISTED_MAX), ..filter.to_query() });
         let list = minion::list(State(Arc::clone(api)), operator, query, fresh).await?.0.value;
-        if list.next.is_some() {
-            return Err(too_many());
+        Ok(redirect(&self.path_with_whole_list(filter, list)?))
+    }
+
+    /// Returns the path of the action's form for the minions that now pass `filter`, of which
+    /// `list` is the first page. If they cannot be named, the form gets the filter's target.
+    fn path_with_whole_list(
+        mut self,
+        filter: &Filter,
+        list: MinionList,
+    ) -> Result<Path, HttpError> {
+        // The page does not update while a box is ticked, but conditions change at any time.
+        if let Some(seen) = self.whole_list_length.filter(|seen| *seen < list.matching) {
+            return Err(invalid(format!(
+                "the list has grown from {seen} to {} minions; reload it and select them again",
+                list.matching
+            )));
         }
+
         self.ids = list.minions.into_iter().map(|minion| minion.id).collect();
-        Ok(redirect(&self.path_with_list()?))
+        let named = if list.next.is_some() { Err(too_many()) } else { self.path_with_list() };
+        named.or_else(|error| self.path_with_target(filter).ok_or(error))
+    }
+
+    /// Returns the path of the action's form with the target of `filter`, or `None` if a target
+    /// cannot express that filter.
+    fn path_with_target(&self, filter: &Filter) -> Option<Path> {
+        let expression = filter.as_target()?;
+        Some(self.action.path("compound", &expression, &expression))
     }
 
     /// Returns the path of the action's form, with a target that lists the selected minions.
@@ -138,7 +168,8 @@ impl Action {
 /// Renders the form around `table`, which shows `page`, with the actions that `viewer` may use.
 pub(super) fn form(viewer: &Viewer, filter: &Filter, page: &MinionList, table: Markup) -> Markup {
     html! {
-        form class="selection" method="get" action="/ui/minions" {
+        // After Back, a browser would restore the ticks by position, although rows may have moved.
+        form class="selection" method="get" action="/ui/minions" autocomplete="off" {
             @for (name, value) in filter.parameters() { (hidden_field(name, value)) }
             (table)
             div class="actions" role="group" aria-label="Actions for the selected minions" {
@@ -151,8 +182,8 @@ pub(super) fn form(viewer: &Viewer, filter: &Filter, page: &MinionList, table: M
                 }
                 @if page.matching as usize > page.minions.len() {
                     span class="switch" {
-                        input type="checkbox" name="whole_list" id="whole-list" value=(CHECKED)
-                            data-count=(page.matching);
+                        input type="checkbox" name="whole_list" id="whole-list"
+                            value=(page.matching);
                         label for="whole-list" { "Select all " (page.matching) " of this list" }
                     }
                 }
@@ -189,11 +220,41 @@ fn too_many() -> HttpError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tests::minion_view;
+    use saltern_api_types::minion::MinionCounts;
 
     fn destination(parameters: &[(&str, &str)]) -> Result<String, HttpError> {
         let owned = parameters.iter().map(|&(name, value)| (name.to_owned(), value.to_owned()));
         let selection = Selection::parse(&owned.collect::<Vec<_>>())?.expect("an action");
         Ok(selection.path_with_list()?.to_string())
+    }
+
+    /// Selects all of a list of `seen` minions, which now has `matching`. The API returns only one.
+    fn select_all(seen: u32, matching: u32) -> Result<String, HttpError> {
+        let list = MinionList {
+            minions: vec![minion_view("x")],
+            counts: MinionCounts::default(),
+            matching,
+            next: (matching > 1).then_some(1),
+            masters_heard: 1,
+            masters_all: 1,
+        };
+        let selection =
+            Selection { action: Action::Run, ids: BTreeSet::new(), whole_list_length: Some(seen) };
+        Ok(selection.path_with_whole_list(&Filter::default(), list)?.to_string())
+    }
+
+    #[test]
+    fn the_minions_of_a_whole_list_are_named_unless_they_are_too_many() {
+        assert_eq!(select_all(1, 1).expect("a path"), "/ui/run?kind=list&target=web-1");
+        assert_eq!(select_all(2000, 2000).expect("a path"), "/ui/run?kind=compound&target=%2A");
+    }
+
+    #[test]
+    fn a_list_that_has_grown_is_not_selected_unseen() {
+        let error = select_all(60, 800).expect_err("a refusal");
+
+        assert!(error.0.message.contains("from 60 to 800"), "{}", error.0.message);
     }
 
     #[test]

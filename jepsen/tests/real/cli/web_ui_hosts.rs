@@ -68,6 +68,7 @@ async fn an_operator_finds_the_failed_host_reads_why_plans_and_applies() -> anyh
         visit.find_the_failed_host()?;
         visit.point_at_a_graph()?;
         visit.zoom_into_a_graph()?;
+        visit.zoom_with_a_finger()?;
         visit.read_why()?;
         visit.plan_and_apply()?;
         visit.look_at_the_host()?;
@@ -171,9 +172,9 @@ impl Visit {
         self.browser.wait("the newest values", &format!("{readout} === ''"))
     }
 
-    /// Drags over the right half of the graph of memory, zooms out, and returns to the present.
-    fn zoom_into_a_graph(&mut self) -> anyhow::Result<()> {
-        let plot = self.browser.evaluate(
+    /// Scrolls to the graph of memory, and returns the coordinates `middle`, `right` and `y` in it.
+    fn locate_graph(&mut self) -> anyhow::Result<serde_json::Value> {
+        self.browser.evaluate(
             "(() => {
                 const plot = document.querySelector('[data-graph=memory] .plot');
                 plot.scrollIntoView({block: 'center'});
@@ -181,7 +182,30 @@ impl Visit {
                 const y = box.top + box.height / 2;
                 return {middle: box.left + box.width / 2, right: box.right - 2, y};
             })()",
-        )?;
+        )
+    }
+
+    /// Drags a finger over the right half of the graph of memory, and returns to the present.
+    fn zoom_with_a_finger(&mut self) -> anyhow::Result<()> {
+        let plot = self.locate_graph()?;
+        let finger = |x: &str| json!([{"x": plot[x], "y": plot["y"]}]);
+        for (kind, points) in [
+            ("touchStart", finger("middle")),
+            ("touchMove", finger("right")),
+            ("touchEnd", json!([])),
+        ] {
+            let event = json!({"type": kind, "touchPoints": points});
+            self.browser.call("Input.dispatchTouchEvent", event)?;
+        }
+
+        self.browser.wait_for("Zoom out")?;
+        self.follow("#zoom-reset", "minion-2")?;
+        Ok(())
+    }
+
+    /// Drags over the right half of the graph of memory, zooms out, and returns to the present.
+    fn zoom_into_a_graph(&mut self) -> anyhow::Result<()> {
+        let plot = self.locate_graph()?;
         for (kind, x) in
             [("mousePressed", "middle"), ("mouseMoved", "right"), ("mouseReleased", "right")]
         {

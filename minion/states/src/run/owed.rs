@@ -47,7 +47,7 @@ const FILE: &str = "states.owed";
 const CHANGING_DIR: &str = "states.changing";
 
 /// The option that turns the record off if it is `false`.
-const OPTION: &str = "state_remember_reactions";
+const OPTION: &str = "state_remember_owed";
 
 /// The maximum number of states that owe a reaction. Without a limit, states that leave the tree
 /// would accumulate forever. The oldest entry is dropped first.
@@ -604,7 +604,7 @@ fn add(entries: &mut Vec<Entry>, new: &Entry) {
             let id = entries.remove(0).reactor.id;
             tracing::warn!(
                 id,
-                "too many reactions are owed, so the oldest is forgotten; see state.list_owed"
+                "too many states are owed, so the oldest is forgotten; see state.list_owed"
             );
         }
         entries.push(new.clone());

@@ -470,7 +470,7 @@ fn a_command_can_be_dismissed_by_the_line_that_a_plan_shows() {
 #[test]
 fn with_the_setting_off_a_reaction_is_forgotten_as_in_salt() {
     let sandbox = host_with(&reacting("watch"));
-    sandbox.write("minion.d/b.yaml", "state_remember_reactions: false");
+    sandbox.write("minion.d/b.yaml", "state_remember_owed: false");
     sandbox.write("salt/conf", "new");
 
     sandbox.call("state.sls_id conf a");

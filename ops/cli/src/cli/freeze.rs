@@ -27,7 +27,7 @@ pub enum FreezeCommand {
     /// still work. Freezing a minion again replaces your earlier freeze of it.
     ///
     /// A frozen environment takes no pushes and ignores its Git remotes and watched directories. It
-    /// can still be rolled back. Open batches, orchestrations and rollouts that could start hosts
+    /// can still be rolled back. Open batches, orchestrations and rollouts that could start minions
     /// with it are paused until you resume them.
     ///
     /// `saltern status` lists the freezes.

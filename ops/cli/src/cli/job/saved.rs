@@ -11,7 +11,7 @@ use saltern_api_types::SubmitJobRequest;
 use saltern_api_types::endpoints::{
     DeleteSavedJob, Endpoint, ListSavedJobs, SaveJob, ShowSavedJob,
 };
-use saltern_model::saved_command::{SaveCommandRequest, SavedCommand};
+use saltern_model::saved_command::{SaveJobRequest, SavedJob};
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::cast;
 use std::time::Duration;
@@ -99,7 +99,7 @@ pub async fn run(action: SavedJobCommand, session: &mut Session) -> Result<u8, C
         }
         SavedJobCommand::List => {
             let response = session.client.send(ListSavedJobs).await?;
-            let saved: Vec<SavedCommand> = session.unwrap_response(response)?;
+            let saved: Vec<SavedJob> = session.unwrap_response(response)?;
             let if_empty = "No saved jobs found. Save one with `saltern job saved create`.";
             session.screen.show_list(&List::new(&saved, saved_table(&saved)), if_empty)?;
         }
@@ -108,7 +108,7 @@ pub async fn run(action: SavedJobCommand, session: &mut Session) -> Result<u8, C
             session.client.set_consistent(true);
             let response = session.client.send(ShowSavedJob { name }).await?;
             session.client.set_consistent(false);
-            let command: SavedCommand = session.unwrap_response(response)?;
+            let command: SavedJob = session.unwrap_response(response)?;
 
             let target = &command.job.target.expression;
             let note = format!("Running {} on {target}", command.call_text());
@@ -134,7 +134,7 @@ pub async fn run(action: SavedJobCommand, session: &mut Session) -> Result<u8, C
 
 impl SaveArguments {
     /// Builds the request. Fails if the target is invalid.
-    fn to_request(&self) -> Result<SaveCommandRequest, CliError> {
+    fn to_request(&self) -> Result<SaveJobRequest, CliError> {
         let target = self.target.target(self.expression.clone())?;
         let mut job = SubmitJobRequest::from_words(target, &self.function, self.arguments.clone());
         job.batch = self.batch.map(|size| Batch {
@@ -144,7 +144,7 @@ impl SaveArguments {
             minions_min: 0,
         });
 
-        Ok(SaveCommandRequest {
+        Ok(SaveJobRequest {
             name: self.name.clone(),
             description: self.description.clone().unwrap_or_default(),
             job,
@@ -153,7 +153,7 @@ impl SaveArguments {
     }
 }
 
-fn saved_table(saved: &[SavedCommand]) -> Table {
+fn saved_table(saved: &[SavedJob]) -> Table {
     let mut table = Table::new(&["NAME", "TARGET", "CALL", "BATCH", "SAVED BY", "DESCRIPTION"])
         .with_wide_column("TARGET");
     for command in saved {

@@ -50,7 +50,7 @@ pub async fn prune(arguments: PruneArguments, session: &mut Session) -> Result<u
             code = show_errors(&errors, session)?;
             orphans.retain(|orphan| !is_unrecorded(orphan));
         } else if offer_to_record(&unrecorded, session)? {
-            code = code.max(change(MachineRequest::Adopt(ids(&unrecorded)), session).await?);
+            code = code.max(change(MachineRequest::Record(ids(&unrecorded)), session).await?);
             if orphans.len() > unrecorded.len() {
                 session.screen.note("To remove the other orphans, run the command again.")?;
             }
@@ -80,7 +80,7 @@ pub async fn record(arguments: RecordArguments, session: &mut Session) -> Result
     if orphans.is_empty() {
         return Ok(code);
     }
-    Ok(code.max(change(MachineRequest::Adopt(ids(&orphans)), session).await?))
+    Ok(code.max(change(MachineRequest::Record(ids(&orphans)), session).await?))
 }
 
 /// Lists the providers, and returns the eligible orphans that have one of `names`, together with

@@ -182,7 +182,7 @@ pub fn result_word(request: &MachineRequest, status: TaskStatus) -> &'static str
             MachineRequest::Stop(_) => "stopped",
             MachineRequest::Query => "listed",
             MachineRequest::Prune(_) => "pruned",
-            MachineRequest::Adopt(_) => "recorded",
+            MachineRequest::Record(_) => "recorded",
             MachineRequest::Forget(_) => "forgotten",
             MachineRequest::Cancel(_) => "cancelled",
         },

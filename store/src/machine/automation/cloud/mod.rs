@@ -233,7 +233,7 @@ fn begin(tx: &mut Transaction<'_>, open: &mut OpenOperation) -> Result<(), Store
         MachineRequest::Stop(_) => tasks::request_for_all(tx, open, &Change::Stop),
         MachineRequest::Forget(_) => tasks::forget_all(tx, open)?,
         MachineRequest::Cancel(jid) => cancel(tx, jid, &mut open.operation)?,
-        MachineRequest::Query | MachineRequest::Prune(_) | MachineRequest::Adopt(_) => {}
+        MachineRequest::Query | MachineRequest::Prune(_) | MachineRequest::Record(_) => {}
     }
     Ok(())
 }
@@ -292,10 +292,10 @@ fn add_tasks(index: &Index, open: &mut OpenOperation) -> Result<(), CommandError
         operation.tasks.push(task);
     }
 
-    let (MachineRequest::Prune(ids) | MachineRequest::Adopt(ids)) = &operation.request else {
+    let (MachineRequest::Prune(ids) | MachineRequest::Record(ids)) = &operation.request else {
         return Ok(());
     };
-    let adopts = matches!(operation.request, MachineRequest::Adopt(_));
+    let adopts = matches!(operation.request, MachineRequest::Record(_));
     let orphans = orphans::find(index, operation.started);
     for id in ids {
         let orphan = orphans.get(id).filter(|each| !adopts || each.kind == OrphanKind::Unrecorded);
@@ -372,7 +372,7 @@ fn may_request(
     name: &MinionId,
 ) -> Result<(), Denied> {
     match request {
-        MachineRequest::Apply(_) | MachineRequest::Adopt(_) | MachineRequest::Start(_) => {
+        MachineRequest::Apply(_) | MachineRequest::Record(_) | MachineRequest::Start(_) => {
             granted.may_create_machine(caller, name)
         }
         MachineRequest::Destroy(_)
@@ -393,7 +393,7 @@ fn names_in(request: &MachineRequest) -> Vec<&MinionId> {
         | MachineRequest::Forget(names) => names.iter().collect(),
         MachineRequest::Query
         | MachineRequest::Prune(_)
-        | MachineRequest::Adopt(_)
+        | MachineRequest::Record(_)
         | MachineRequest::Cancel(_) => Vec::new(),
     }
 }
@@ -405,6 +405,6 @@ fn needs_inspection(request: &MachineRequest) -> bool {
         MachineRequest::Apply(_)
             | MachineRequest::Query
             | MachineRequest::Prune(_)
-            | MachineRequest::Adopt(_)
+            | MachineRequest::Record(_)
     )
 }

@@ -98,7 +98,7 @@ pub(super) fn decide(
     open: &mut OpenOperation,
     inspection: &Inspection,
 ) -> Result<(), StoreError> {
-    let adopts = matches!(open.operation.request, MachineRequest::Adopt(_));
+    let adopts = matches!(open.operation.request, MachineRequest::Record(_));
     let mut orphans = find(tx.index, tx.time);
     let mut adopted = Vec::new();
 

@@ -15,7 +15,7 @@
 use super::AdoptArgs;
 use super::compare::{Observation, compare};
 use super::remote::{AdoptError, Remote};
-use super::report::{AdoptResult, AdoptedHost};
+use super::report::{AdoptResult, AdoptedMinion};
 use saltern_api_types::Presence;
 use saltern_wire::adoption::{AdoptInput, AdoptOutput, SHADOW_FILE};
 use saltern_wire::cloud::bootstrap::Bootstrap;
@@ -53,17 +53,17 @@ impl Candidate {
     pub(super) const GRAINS: &str = "kernel,init,username,cpuarch";
 
     /// Returns the host's result if that needs no job, or `None` if there is work to do.
-    pub(super) fn verdict(&self, args: &AdoptArgs, bootstrap: &Bootstrap) -> Option<AdoptedHost> {
+    pub(super) fn verdict(&self, args: &AdoptArgs, bootstrap: &Bootstrap) -> Option<AdoptedMinion> {
         let refusal = match (self.kind, args.undo) {
             // An earlier run may have been interrupted.
             (Native, _) | (Stock, true) if self.has_both_minions => return None,
             (Native, false) | (Stock, true) => {
-                return Some(AdoptedHost::new(self.id.clone(), AdoptResult::Unchanged));
+                return Some(AdoptedMinion::new(self.id.clone(), AdoptResult::Unchanged));
             }
             (Native, true) => "the host was not adopted, so it has no stock minion".to_owned(),
             (Stock, false) => self.obstacle(bootstrap)?,
         };
-        Some(AdoptedHost::new(self.id.clone(), AdoptResult::Refused).with_error(&refusal))
+        Some(AdoptedMinion::new(self.id.clone(), AdoptResult::Refused).with_error(&refusal))
     }
 
     /// Returns the reason why the native minion cannot be installed, if there is one.
@@ -97,8 +97,8 @@ impl Candidate {
 
 impl Adoption<'_> {
     /// Does what the operator has asked for, and returns the host's result.
-    pub(super) async fn run(mut self) -> AdoptedHost {
-        let mut host = AdoptedHost::new(self.candidate.id.clone(), AdoptResult::Failed);
+    pub(super) async fn run(mut self) -> AdoptedMinion {
+        let mut host = AdoptedMinion::new(self.candidate.id.clone(), AdoptResult::Failed);
         let outcome = match self.check_stop() {
             Ok(()) if self.args.undo => self.undo().await,
             Ok(()) => self.adopt(&mut host).await,
@@ -112,7 +112,7 @@ impl Adoption<'_> {
     }
 
     /// Moves the host to its native minion if the comparison allows it. Records that in `host`.
-    async fn adopt(&mut self, host: &mut AdoptedHost) -> Result<AdoptResult, AdoptError> {
+    async fn adopt(&mut self, host: &mut AdoptedMinion) -> Result<AdoptResult, AdoptError> {
         if self.recover().await? == Native {
             self.keep(Native).await?;
             return Ok(AdoptResult::Unchanged);

@@ -8,7 +8,7 @@ mod host;
 mod remote;
 mod report;
 
-pub(in crate::cli) use report::AdoptedHost;
+pub(in crate::cli) use report::AdoptedMinion;
 
 use super::install::{fetch_bootstrap, follow_hosts, parse_timeout};
 use super::list::fetch_minions;
@@ -117,7 +117,9 @@ pub async fn run(args: AdoptArgs, session: &mut Session) -> Result<u8, CliError>
     for candidate in candidates {
         match candidate.verdict(&args, &bootstrap) {
             Some(host) => hosts.push(host),
-            None if args.dry_run => hosts.push(AdoptedHost::new(candidate.id, AdoptResult::Ready)),
+            None if args.dry_run => {
+                hosts.push(AdoptedMinion::new(candidate.id, AdoptResult::Ready));
+            }
             None => ready.push(candidate),
         }
     }
@@ -189,7 +191,7 @@ async fn adopt_all(
     args: &AdoptArgs,
     bootstrap: &Bootstrap,
     session: &mut Session,
-) -> Result<(Vec<AdoptedHost>, Option<u8>), CliError> {
+) -> Result<(Vec<AdoptedMinion>, Option<u8>), CliError> {
     let pending = |host: &Candidate| Row::new(Mark::Pending, host.id.as_str(), String::new());
     let rows = &watch::Sender::new(candidates.iter().map(pending).collect::<Vec<Row>>());
     let stop = &CancellationToken::new();

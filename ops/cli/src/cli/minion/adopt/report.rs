@@ -1,6 +1,6 @@
 //! The results of `saltern migrate adopt`, as the operator sees them.
 //!
-//! Text from hosts is shortened and sanitized when it enters an [`AdoptedHost`].
+//! Text from hosts is shortened and sanitized when it enters an [`AdoptedMinion`].
 
 use crate::cli::minion::install::{clean, summarize};
 use crate::output::progress::{Mark, Row};
@@ -18,7 +18,7 @@ const DIFFERENCES_MAX: usize = 100;
 
 /// The result of `saltern migrate adopt` on one host.
 #[derive(Debug, Serialize, JsonSchema)]
-pub(in crate::cli) struct AdoptedHost {
+pub(in crate::cli) struct AdoptedMinion {
     /// The id of the minion.
     minion: MinionId,
     /// What the command has done.
@@ -56,9 +56,9 @@ pub(super) enum AdoptResult {
 }
 
 /// The results of all hosts, sorted by id.
-pub(super) struct AdoptReport(Vec<AdoptedHost>);
+pub(super) struct AdoptReport(Vec<AdoptedMinion>);
 
-impl AdoptedHost {
+impl AdoptedMinion {
     pub(super) fn new(minion: MinionId, result: AdoptResult) -> Self {
         Self { minion, result, error: None, same: None, differences: Vec::new() }
     }
@@ -107,7 +107,7 @@ impl AdoptResult {
 }
 
 impl AdoptReport {
-    pub(super) fn new(mut hosts: Vec<AdoptedHost>) -> Self {
+    pub(super) fn new(mut hosts: Vec<AdoptedMinion>) -> Self {
         hosts.sort_by(|a, b| a.minion.cmp(&b.minion));
         Self(hosts)
     }
@@ -137,7 +137,7 @@ impl Printable for AdoptReport {
 
     fn text(&self) -> String {
         let mut out = String::new();
-        for AdoptedHost { minion, result, error, same, differences } in &self.0 {
+        for AdoptedMinion { minion, result, error, same, differences } in &self.0 {
             let color = if result.is_failure() { BAD } else { TEXT };
             out += &format!("{}: {}\n", style::paint(color, minion.as_str()), result.as_str());
 
