@@ -83,5 +83,5 @@ pub(crate) fn problem(config: &PamConfig) -> Option<String> {
     if SERVICE_DIRS.iter().any(|dir| Path::new(dir).join(service).exists()) {
         return None;
     }
-    Some(format!("/etc/pam.d/{service} does not exist; create it as in how-to/pam.md"))
+    Some(format!("/etc/pam.d/{service} does not exist; see reference/identity-providers.md"))
 }

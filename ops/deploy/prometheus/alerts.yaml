@@ -774,7 +774,7 @@ groups:
           description: >-
             A state run has failed, and no later run has fixed it for an hour. Run `saltern minion
             list --condition failed` to find the minions.
-          runbook: ops/docs/runbook/failed-hosts.md
+          runbook: ops/docs/runbook/failed-minions.md
 
       - alert: SalternMinionsDrifted
         expr: >-
@@ -789,7 +789,7 @@ groups:
           description: >-
             A plan has found drift, and no run has fixed it for an hour. Run `saltern minion
             list --condition drifted` to find the minions.
-          runbook: ops/docs/runbook/failed-hosts.md
+          runbook: ops/docs/runbook/failed-minions.md
 
       - alert: SalternStatesFailed
         expr: >-
@@ -809,7 +809,7 @@ groups:
           description: >-
             At least one state has failed in the last 15 minutes. Run `saltern job list --failed
             --since 15m` to find the jobs.
-          runbook: ops/docs/runbook/failed-hosts.md
+          runbook: ops/docs/runbook/failed-minions.md
 
       - alert: SalternJobsFailed
         expr: >-
@@ -829,7 +829,7 @@ groups:
           description: >-
             At least five jobs have failed in the last 15 minutes. Run `saltern job list --failed
             --since 15m` to find them.
-          runbook: ops/docs/runbook/failed-hosts.md
+          runbook: ops/docs/runbook/failed-minions.md
 
       - alert: SalternMinionProblems
         expr: >-

@@ -1341,7 +1341,7 @@ tests:
               description: >-
                 A state run has failed, and no later run has fixed it for an hour. Run `saltern
                 minion list --condition failed` to find the minions.
-              runbook: ops/docs/runbook/failed-hosts.md
+              runbook: ops/docs/runbook/failed-minions.md
 
   - name: some minions have drifted
     interval: 1m
@@ -1362,7 +1362,7 @@ tests:
               description: >-
                 A plan has found drift, and no run has fixed it for an hour. Run `saltern minion
                 list --condition drifted` to find the minions.
-              runbook: ops/docs/runbook/failed-hosts.md
+              runbook: ops/docs/runbook/failed-minions.md
 
   - name: states have failed
     interval: 1m
@@ -1383,7 +1383,7 @@ tests:
               description: >-
                 At least one state has failed in the last 15 minutes. Run `saltern job list --failed
                 --since 15m` to find the jobs.
-              runbook: ops/docs/runbook/failed-hosts.md
+              runbook: ops/docs/runbook/failed-minions.md
 
   - name: many jobs have failed
     interval: 1m
@@ -1404,7 +1404,7 @@ tests:
               description: >-
                 At least five jobs have failed in the last 15 minutes. Run `saltern job list
                 --failed --since 15m` to find them.
-              runbook: ops/docs/runbook/failed-hosts.md
+              runbook: ops/docs/runbook/failed-minions.md
 
   - name: the failed jobs of a rule raise only the rule's alert, also after its repair
     interval: 1m
