@@ -13,15 +13,16 @@ pub fn docs_dir() -> PathBuf {
 /// If `UPDATE_GOLDENFILES` is set, the page is written first.
 pub fn assert_up_to_date(path: &str, expected: &str) {
     let file = docs_dir().join(path);
-    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
-        fs::create_dir_all(file.parent().expect("a directory")).expect("the directory is created");
-        fs::write(&file, expected).expect("the page is written");
+
+    // Programs embed some pages, so writing an unchanged page would compile them again.
+    if fs::read_to_string(&file).is_ok_and(|actual| actual == expected) {
+        return;
     }
 
-    let actual = fs::read_to_string(&file).unwrap_or_default();
-
     assert!(
-        actual == expected,
+        std::env::var_os("UPDATE_GOLDENFILES").is_some(),
         "ops/docs/{path} is stale: run this test with UPDATE_GOLDENFILES=1"
     );
+    fs::create_dir_all(file.parent().expect("a directory")).expect("the directory is created");
+    fs::write(&file, expected).expect("the page is written");
 }
