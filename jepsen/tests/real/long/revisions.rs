@@ -33,7 +33,8 @@ async fn every_master_is_replaced_and_none_votes_without_the_revisions() -> anyh
             .until_ok(async || {
                 let removed =
                     test_cluster.saltern(&[other], &["cluster", "remove", &name, "--yes"])?;
-                ensure!(removed.status.success(), "{}", describe_output(&removed));
+                let is_gone = matches!(removed.status.code(), Some(0 | 2));
+                ensure!(is_gone, "{}", describe_output(&removed));
                 Ok(())
             })
             .await?;

@@ -472,9 +472,8 @@ fn caveat(installation: &[Finding]) -> String {
     match installation.iter().filter(may_differ).count() {
         0 => String::new(),
         count => format!(
-            " Outside states and pillar, {} may behave differently; see the findings of the \
-             installation.",
-            plural(count, "setting")
+            " Other parts of the installation may behave differently; read its {}.",
+            plural(count, "finding")
         ),
     }
 }

@@ -157,8 +157,8 @@ impl ApplyArguments {
             return refuse("whose environment and revisions cannot be changed");
         }
         if self.rollout.is_wanted() && self.states.has_timeout() {
-            let message = "a rollout is followed until it ends, so --timeout would have no effect; \
-                           use --async not to wait, or --offline-limit for minions that go offline";
+            let message = "--timeout has no effect on the rollout of an existing plan; remove it, \
+                           or use --offline-limit for minions that go offline";
             return Err(CliError::Usage(message.into()));
         }
 

@@ -94,6 +94,15 @@ pub(super) async fn run(
     session: &mut Session,
 ) -> Result<u8, CliError> {
     let (change, code) = plan_and_apply(change, arguments, session).await?;
+
+    // The API accepts the removal of an unknown master, so that a repeated request can wait for the
+    // first one to complete. A mistyped name must not look as if a compromised master were gone.
+    let plan = &change.answer.plan;
+    if code == 0 && plan.master.0 == 0 {
+        let failure = ApiError::new(ApiErrorCode::NotFound, plan.warnings.join("; "));
+        return Err(ClientError::Refused { failure }.into());
+    }
+
     session.screen.show(&change)?;
     Ok(code)
 }
@@ -117,12 +126,6 @@ async fn plan_and_apply(
 
     // Fetch the plan. With `--dry-run`, that is the whole result.
     let planned = send_member_request(&request, session).await?;
-    if planned.plan.master.0 == 0 && planned.complete {
-        // The API accepts the removal of an unknown master, so that a request can be repeated. A
-        // mistyped name must not look as if a compromised master were gone.
-        let failure = ApiError::new(ApiErrorCode::NotFound, planned.plan.warnings.join("; "));
-        return Err(ClientError::Refused { failure }.into());
-    }
     if arguments.dry_run {
         let refused = planned.plan.refused.is_some();
         let code = if refused { ApiErrorCode::Conflict.exit_code() } else { 0 };
