@@ -272,7 +272,17 @@ impl MixedFleet {
     /// minion then refreshes its pillar by itself, until it has the staged one.
     fn refresh_during_staged_run(&self, version: &str) -> anyhow::Result<()> {
         self.push(version)?;
+
+        // The plan has a staged pillar too. The refresh that follows it must not come later, where
+        // it would pass for the one that follows the run.
+        let refreshes = || self.stock.log().matches("command saltutil.refresh_pillar").count();
+        let earlier_refreshes = refreshes();
         let plan = self.plan("", 0)?;
+        Wait::here().within(TIMEOUT).blocking_until_ok(|| {
+            ensure!(refreshes() > earlier_refreshes, "no refresh has followed the plan");
+            Ok(())
+        })?;
+
         self.run(&format!("touch web/gate; saltern apply {plan} web -t 120 > apply.log 2>&1 &"))?;
         self.fleet.shell.retry(&format!("grep {version} $LAB/web/runs"))?;
 
