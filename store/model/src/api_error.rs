@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub enum ApiErrorCode {
     /// The request is invalid, so retrying will not help. `saltern` exits with 64.
     Invalid,
-    /// The requested object does not exist. `saltern` exits with 1.
+    /// The requested object does not exist. `saltern` exits with 2.
     NotFound,
     /// The target matches no minion. `saltern` exits with 2.
     NoMatch,
