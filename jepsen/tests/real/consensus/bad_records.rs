@@ -32,16 +32,7 @@ async fn expect_abort(test_cluster: &mut RealCluster, master: usize) -> anyhow::
 /// Stops the masters, and checks that their tables have the same hash once they have applied the
 /// same entries.
 async fn check_replicas_are_equal(test_cluster: &mut RealCluster) -> anyhow::Result<()> {
-    let newest = test_cluster.cluster.client(0).send(ListSettings.undecoded()).await?.log_index;
-    for master in 0..3 {
-        let has_caught_up = async || {
-            let mut client = test_cluster.cluster.client(master);
-            let revision = client.send(ListSettings.undecoded()).await?.log_index;
-            ensure!(revision >= newest, "master {master} has only applied entry {revision}");
-            Ok(())
-        };
-        Wait::here().until_ok(has_caught_up).await?;
-    }
+    wait_for_followers(test_cluster).await?;
     stop_masters(test_cluster).await?;
 
     // The logs may end at different entries, so each copy is brought up to the longest one.
@@ -186,6 +177,10 @@ async fn a_row_that_does_not_decode_is_named_and_stops_no_master() -> anyhow::Re
     let [spoilt, healthy] = [0, 1].map(|at| test_cluster.cluster.fleet.minions[at].id.to_string());
     let row = format!("keys/{spoilt}");
 
+    // A master that lagged would apply the minion's entries to the spoilt row, unlike the others.
+    shell.retry("salt '*' test.ping")?;
+    wait_for_followers(&test_cluster).await?;
+
     // An orderly stop flushes the tables, so the log does not write the row again.
     stop_masters(&mut test_cluster).await?;
     for master in 0..3 {
@@ -218,6 +213,26 @@ fn live_tables(test_cluster: &RealCluster, master: usize) -> anyhow::Result<std:
     let state = test_cluster.cluster.fleet.masters[master].data().join("state");
     let current = std::fs::read_to_string(state.join("CURRENT"))?;
     Ok(state.join(current.split(' ').next().context("a name")?))
+}
+
+/// Waits until every master has applied the entries that any of them has applied by now.
+async fn wait_for_followers(test_cluster: &RealCluster) -> anyhow::Result<()> {
+    let mut newest = 0;
+    for master in 0..3 {
+        let response = test_cluster.cluster.client(master).send(ListSettings.undecoded()).await?;
+        newest = newest.max(response.log_index.0);
+    }
+
+    for master in 0..3 {
+        let has_caught_up = async || {
+            let mut client = test_cluster.cluster.client(master);
+            let applied = client.send(ListSettings.undecoded()).await?.log_index.0;
+            ensure!(applied >= newest, "master {master} has only applied entry {applied}");
+            Ok(())
+        };
+        Wait::here().until_ok(has_caught_up).await?;
+    }
+    Ok(())
 }
 
 /// Stops all masters with SIGTERM, and waits until they have exited.
