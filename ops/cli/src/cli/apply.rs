@@ -245,10 +245,12 @@ fn review(
 
     if exit_code == 1 && session.screen.assumes_yes() {
         plan::show(report, session)?;
-        session.screen.error(&format!(
-            "the plan has failures, so nothing was applied; to apply it nevertheless, run `saltern \
-             apply {id}`"
-        ))?;
+
+        // A hint with the plan's id would lack the target, the batch and the waves of this command.
+        session.screen.error(
+            "the plan has failures, so nothing was applied; to apply it nevertheless, run the same \
+             command in a terminal, without --yes",
+        )?;
         return Ok(ControlFlow::Break(exit_code));
     }
 
