@@ -190,7 +190,7 @@ mod tests {
             "audit --verify",
             "doctor --no-local",
             "drill plan leader-crash",
-            "drill report latest",
+            "drill report last",
         ] {
             assert!(can_be_watched(line), "{line}");
         }

@@ -47,10 +47,10 @@ pub enum DrillCommand {
     Run(run::RunArguments),
     /// Show the results of earlier drills
     #[command(
-        after_help = "Examples:\n  saltern drill report\n  saltern drill report latest -o json"
+        after_help = "Examples:\n  saltern drill report\n  saltern drill report last -o json"
     )]
     Report {
-        /// The id of a run, a prefix of the id, or `latest` [default: list all runs]
+        /// The id of a run, a prefix of the id, or `last` [default: list all runs]
         run: Option<String>,
         /// The directory in which reports are stored [default: ~/.local/state/saltern/drills]
         #[arg(long, value_name = "DIR", env = "SALTERN_DRILL_REPORTS")]
@@ -145,7 +145,7 @@ fn reports_dir(given: Option<PathBuf>) -> Result<PathBuf, CliError> {
 }
 
 /// Prints the stored report of the drill (fault injection test) that `selector` names, which is a
-/// prefix of its id or `latest`. Without a selector, lists all stored drills. `reports` overrides
+/// prefix of its id or `last`. Without a selector, lists all stored drills. `reports` overrides
 /// the default directory.
 ///
 /// Returns the exit code of the drill's verdict, 2 if no drill matches, or 0 for the list.
@@ -165,7 +165,7 @@ fn show_reports(
     };
 
     let index = match selector {
-        "latest" => runs.len().checked_sub(1),
+        "last" => runs.len().checked_sub(1),
         prefix => runs.iter().position(|(_, report)| report.drill.starts_with(prefix)),
     };
 

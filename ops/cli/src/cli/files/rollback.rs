@@ -45,7 +45,7 @@ pub(super) async fn roll_back(
     if let Some(staged) = log.first().filter(|newest| newest.is_staged) {
         session.screen.warn(&format!(
             "revision {} is only staged, so the rollback replaces the current revision {}; to take \
-             hosts off a staged revision, use `saltern plan --at` instead",
+             minions off a staged revision, use `saltern plan --at` instead",
             staged.commit.short(),
             current.commit.short()
         ))?;

@@ -266,7 +266,7 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         ("drill-list", vec!["drill", "list"]),
         ("drill-plan", vec!["drill", "plan", "leader-crash"]),
         ("drill-report", vec!["drill", "report", "--reports", &reports]),
-        ("drill-run", vec!["drill", "report", "latest", "--reports", &reports]),
+        ("drill-run", vec!["drill", "report", "last", "--reports", &reports]),
         ("doctor", vec!["doctor", "--no-local"]),
         ("doctor-bundle", vec!["doctor", "--bundle", &bundle, "--data-dir", &data]),
         ("cluster-gateway-init", vec!["cluster", "gateway", "init"]),
