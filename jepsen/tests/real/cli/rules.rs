@@ -81,7 +81,10 @@ async fn every_command_exits_with_2_for_a_name_that_does_not_exist() -> anyhow::
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_deletion_waits_for_its_confirmation() -> anyhow::Result<()> {
-    let test_cluster = RealCluster::start(1, 1).await?;
+    // A running minion would submit its key again as soon as that is deleted.
+    let mut test_cluster = RealCluster::start(1, 1).await?;
+    test_cluster.cluster.fleet.minions[0].process = None;
+
     let shell = Shell::of(&test_cluster)?;
     shell.run(
         "set -e
