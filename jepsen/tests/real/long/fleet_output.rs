@@ -76,7 +76,9 @@ async fn output_for_a_fleet_fits_on_two_screens_and_has_every_failure() -> anyho
     let piped = shell.run("saltern plan --show last")?;
     ensure!(piped.matches("web-").count() == MINIONS, "{piped}");
 
-    shell.run("saltern apply '*' -t 5m --waves 1,10%,100% --batch 100% --yes")?;
+    let rollout = "saltern apply '*' -t 5m --waves 1,10%,100% --batch 10% --yes";
+    let show_failures = "saltern rollout show last | grep -v healthy";
+    shell.run(&format!("{rollout} || {{ {show_failures}; false; }}"))?;
     on_terminal(&shell, "rollout show last", &["succeeded", "720 minions"])?;
     on_terminal(&shell, "job list", &["rollout"])?;
 
