@@ -209,7 +209,7 @@ fn only_test_builds_contain_the_names_of_fault_points_and_planted_bugs() {
     for point in POINTS {
         let program = match point.program {
             Program::Master => &master,
-            Program::Minion | Program::Supervisor | Program::StateRun => &minion,
+            Program::Minion | Program::Supervisor | Program::StateRun | Program::Guard => &minion,
         };
         assert!(
             binary_contains(program, point.name),
@@ -279,7 +279,7 @@ fn every_fault_point_is_registered_and_used_in_its_own_program() {
                         || file.starts_with("pubsub/")
                 }
                 Program::Minion => file.starts_with("minion/") && !file.ends_with("supervisor.rs"),
-                Program::StateRun => file.starts_with("minion/states/"),
+                Program::StateRun | Program::Guard => file.starts_with("minion/states/"),
                 Program::Supervisor => {
                     file.ends_with("minion/src/supervisor.rs")
                         || file.ends_with("minion/src/outbox.rs")

@@ -251,6 +251,19 @@ pub trait Executor: Send + Sync + 'static {
         None
     }
 
+    /// Returns whether job `jid`, whose process has ended, is a guarded run that is neither
+    /// confirmed nor undone yet. If so, makes sure that a process works on that verdict.
+    fn ensure_guard(&self, jid: JobId) -> bool {
+        let _ = jid;
+        false
+    }
+
+    /// Deletes expired undo journals, and finishes any guarded run that has outlived its job.
+    /// `is_running` returns whether a job has not ended. The agent calls this every few seconds.
+    fn maintain_undo(&self, is_running: &dyn Fn(JobId) -> bool, clock: &dyn Clock) {
+        let _ = (is_running, clock);
+    }
+
     /// Returns a page of a job's live output. The page is empty if there is no such output.
     fn read_output(&self, request: OutputRequest) -> OutputPage {
         let _ = request;

@@ -13,6 +13,7 @@
 //! | `beacons` | The checks with which the minion reports trouble on its host |
 //! | `statistics` | When the host is sampled, and which rows the masters still need |
 //! | `executor`, `supervisor` | The processes that run jobs |
+//! | `guard` | The probes and processes with which a host recovers from a run that cuts it off |
 //! | `refusals` | Counters of rejected messages |
 //! | `modules` | The execution functions |
 //! | `saltern_states` | State runs and their requests to the masters |
@@ -39,6 +40,7 @@ pub mod disk_reserve;
 pub mod event_outbox;
 pub mod executor;
 pub mod freshness;
+pub mod guard;
 pub mod job_rules;
 pub mod journal;
 pub mod ledger;

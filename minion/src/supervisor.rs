@@ -14,6 +14,9 @@
 //! The agent kills a job with SIGINT. SIGTERM comes from a host that is shutting down, and
 //! interrupts the job unless the job has requested that reboot.
 //!
+//! The outcome of a guarded run waits until the run is confirmed or undone. After SIGINT the
+//! supervisor reaches that verdict itself. After SIGTERM it leaves it to [`crate::guard`].
+//!
 //! An unwritable disk loses no outcome. A supervisor that cannot write the start marker runs
 //! nothing and reports the reason. A supervisor that cannot write the outcome retries from memory
 //! until it succeeds, the data directory is gone or SIGTERM arrives. A killed supervisor leaves its
@@ -24,19 +27,25 @@ use crate::config::Config;
 use crate::dir::MinionDataDir;
 use crate::disk_reserve::{DataDirProblem, Reserve};
 use crate::executor::{Executor, JobSpec, KILLED_RETCODE, killed_outcome};
+use crate::guard::HostProber;
+use crate::guard::baseline::Baseline;
+use crate::guard::launcher::Launcher;
 use crate::job_rules::terminated_outcome;
 use crate::modules::job_processes::{self, JOB_VARIABLE};
 use crate::modules::{self, Context, FunctionError, Reference};
 use crate::statistics::Sampler;
 use crate::{grains, outbox};
+use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
 use saltern_collectors::Collectors;
 use saltern_states::live::{self, Recorder};
 use saltern_states::masters::SocketMasters;
+use saltern_states::undo::{self, Prober, unconfirmed_run};
 use saltern_states::upgrade::Programs;
 use saltern_states::{KnownSecrets, PendingReboot, RunLocation};
+use saltern_system::stdio::print_warning;
 use saltern_wire::cast;
 use saltern_wire::freeze::RunSource;
 use saltern_wire::io::Clock;
@@ -67,11 +76,19 @@ const WRITE_RETRY_PAUSE_FIRST: Duration = Duration::from_millis(100);
 /// disk space soon, and long enough that endless retries cost almost nothing.
 const WRITE_RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 
+/// The time between two searches for expired undo journals, which are kept for days.
+const PRUNE_UNDO_EVERY: Duration = Duration::from_secs(3600);
+
 /// The production executor, which runs each job in a separate supervisor process.
 pub struct SupervisedExecutor {
     program: PathBuf,
     dir: MinionDataDir,
     tasks: TaskTracker,
+    /// Whether the minion reaches its masters only through an SSH login.
+    is_attached: bool,
+    launcher: Launcher,
+    /// The monotonic time of the next search for expired undo journals.
+    next_undo_prune: Mutex<Duration>,
 }
 
 impl SupervisedExecutor {
@@ -80,7 +97,20 @@ impl SupervisedExecutor {
     /// Pass `/proc/self/exe` to run the agent's own binary, even after an upgrade has replaced its
     /// file.
     pub fn new(program: impl Into<PathBuf>, dir: MinionDataDir) -> Self {
-        Self { program: program.into(), dir, tasks: TaskTracker::new() }
+        Self {
+            program: program.into(),
+            dir,
+            tasks: TaskTracker::new(),
+            is_attached: false,
+            launcher: Launcher::default(),
+            next_undo_prune: Mutex::default(),
+        }
+    }
+
+    /// Sets whether the minion reaches its masters only through an SSH login. Such a host cannot
+    /// make a connection by itself, so its runs cannot be guarded.
+    pub(crate) fn attached(self, is_attached: bool) -> Self {
+        Self { is_attached, ..self }
     }
 
     /// Takes the lock of job `jid`. Returns `None` if the process that runs the job is alive and
@@ -147,6 +177,7 @@ impl Executor for SupervisedExecutor {
 
         let mut command = tokio::process::Command::new(&self.program);
         command.arg("supervise").arg("--data-dir").arg(self.dir.root());
+        command.args(self.is_attached.then_some("--attached"));
         command.env(JOB_VARIABLE, jid.to_string());
         command.stdin(Stdio::piped()).stdout(Stdio::null()).kill_on_drop(false);
 
@@ -202,6 +233,30 @@ impl Executor for SupervisedExecutor {
         PendingReboot::load(self.dir.root(), jid)
     }
 
+    fn ensure_guard(&self, jid: JobId) -> bool {
+        let is_unconfirmed = unconfirmed_run(self.dir.root()) == Some(jid);
+        if is_unconfirmed {
+            self.launcher.ensure_guard(&self.program, self.dir.root());
+        }
+        is_unconfirmed
+    }
+
+    fn maintain_undo(&self, is_running: &dyn Fn(JobId) -> bool, clock: &dyn Clock) {
+        // A baseline outlives its run if a process dies right after the verdict.
+        let data_dir = self.dir.root();
+        let guarded = unconfirmed_run(data_dir).or_else(|| Baseline::load(data_dir)?.jid);
+        if guarded.is_some_and(|jid| !is_running(jid)) {
+            self.launcher.ensure_guard(&self.program, data_dir);
+        }
+
+        let now = clock.monotonic();
+        let mut next_prune = self.next_undo_prune.lock();
+        if now >= *next_prune {
+            *next_prune = now + PRUNE_UNDO_EVERY;
+            undo::prune(data_dir, clock.wall_unix_micros());
+        }
+    }
+
     fn read_output(&self, request: OutputRequest) -> OutputPage {
         live::read_page(self.dir.root(), request)
     }
@@ -232,6 +287,12 @@ impl Executor for SupervisedExecutor {
             let waiting = self.pending_reboot(jid).and_then(|_| self.started_job(jid));
             let Some(spec) = waiting else { return Ok(false) };
             PendingReboot::discard(self.dir.root(), jid)?;
+
+            // The agent reports a guarded run as interrupted once the verdict is known.
+            if self.ensure_guard(jid) {
+                return Ok(true);
+            }
+
             let outcome = self.with_partial_results(jid, killed_outcome(&spec.function, ""));
             outbox::write(self.dir.disk().as_ref(), &self.dir.outbox(), jid, &outcome)
                 .map_err(io::Error::other)?;
@@ -304,7 +365,8 @@ pub enum SuperviseError {
 }
 
 /// Runs the supervisor process: reads one job from standard input, runs it at most once, and writes
-/// its outcome to the outbox.
+/// its outcome to the outbox. `is_attached` tells whether the minion reaches its masters only
+/// through an SSH login.
 ///
 /// Fails if the input is invalid, the job was started before, its lock or start marker cannot be
 /// accessed, or the outcome is still unwritten when the data directory disappears or SIGTERM
@@ -313,6 +375,7 @@ pub async fn supervise(
     dir: MinionDataDir,
     clock: Arc<dyn Clock>,
     reference: Reference,
+    is_attached: bool,
 ) -> Result<(), SuperviseError> {
     // Start a new Unix session, so that a closing terminal or a Ctrl-C for the agent does not reach
     // the job. This fails only for a process group leader, which means that the supervisor was
@@ -366,6 +429,10 @@ pub async fn supervise(
         reference,
     };
 
+    let guard_context = Context { job: None, ..context.clone() };
+    let is_unconfirmed = || unconfirmed_run(dir.root()) == Some(jid);
+    let prober: Arc<dyn Prober> = Arc::new(HostProber::new(dir.root()));
+
     let recorder = if spec.follow { Recorder::start(dir.root(), jid) } else { None };
     let masters = Arc::new(SocketMasters::new(dir.root()));
     let location = RunLocation {
@@ -377,17 +444,20 @@ pub async fn supervise(
         generation: spec.generation,
         is_startup: spec.is_startup,
         source: spec.source,
+        prober: (!is_attached && !settings.is_masterless).then_some(prober),
         ..RunLocation::local(dir.root().into())
     };
     fault_point!("job.run.before");
 
     // Run the function, unless a signal arrives first.
     let mut is_terminated = false;
+    let mut is_killed = false;
     let mut outcome = tokio::select! {
         biased;
         _ = sigterm.recv() => {
-            // The run has asked for this shutdown, and the next agent continues it.
-            if PendingReboot::load(dir.root(), jid).is_some() {
+            // The run has asked for this shutdown, and the next agent continues it. Or the run
+            // needs a verdict, for which a shutdown leaves no time.
+            if PendingReboot::load(dir.root(), jid).is_some() || is_unconfirmed() {
                 if let Some(recorder) = recorder {
                     recorder.suspend().await;
                 }
@@ -401,15 +471,25 @@ pub async fn supervise(
             saltern_states::with_partial_results(dir.root(), jid, outcome)
         }
         _ = kill.recv() => {
+            is_killed = true;
             let processes = job_processes::kill_in_own_session(&jid.to_string());
-            let outcome = killed_outcome(&spec.function, &processes);
-            let outcome = KnownSecrets::load(dir.root()).masked(outcome);
-            saltern_states::with_partial_results(dir.root(), jid, outcome)
+            KnownSecrets::load(dir.root()).masked(killed_outcome(&spec.function, &processes))
         }
         outcome = saltern_states::run(context, settings, location, spec.invocation()) => {
             modules::with_reported_failure(outcome)
         }
     };
+
+    // A guarded run has no verdict yet if it was killed, or could not continue after its reboot.
+    if !is_terminated && is_unconfirmed() {
+        tokio::select! {
+            _ = sigterm.recv() => return Ok(()),
+            () = reach_verdict(guard_context, dir.root().into(), jid) => {}
+        }
+    }
+    if is_killed {
+        outcome = saltern_states::with_partial_results(dir.root(), jid, outcome);
+    }
 
     // If a run could not continue after its reboot, report the states from before it.
     if is_continued && !outcome.value.is_object() && outcome.retcode != KILLED_RETCODE {
@@ -436,6 +516,20 @@ pub async fn supervise(
     drop(PendingReboot::discard(dir.root(), jid));
     drop(lock);
     Ok(())
+}
+
+/// Confirms or undoes the guarded run `jid`, which will apply no further state. If that fails, the
+/// agent starts a guard when it finds the outcome.
+async fn reach_verdict(context: Context, data_dir: PathBuf, jid: JobId) {
+    let recovery = tokio::task::spawn_blocking(move || {
+        PendingReboot::discard(&data_dir, jid)?;
+        saltern_states::recover(context, &data_dir, &HostProber::new(&data_dir))
+    });
+    if let Ok(Err(error)) = recovery.await {
+        print_warning(format_args!(
+            "saltern-minion: cannot confirm or undo the state run {jid}: {error}; retrying"
+        ));
+    }
 }
 
 /// Writes a job's outcome to the outbox, and retries with growing pauses while that fails.

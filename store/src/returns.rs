@@ -22,6 +22,7 @@ use saltern_wire::job::{
 use saltern_wire::limits::{PEER_MESSAGE_BYTES_MAX, RETURN_DEPTH_MAX, RETURN_PART_BYTES_MAX};
 use saltern_wire::opaque::Opaque;
 use saltern_wire::state_run::{StateOutline, StateStatus, fingerprint, is_disabled_highstate};
+use saltern_wire::undo::{STEP_MODULE, UNDONE_TAG};
 use saltern_wire::value::check_return_depth;
 use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal, Value, cast, failure};
 use serde::{Deserialize, Serialize};
@@ -133,6 +134,16 @@ pub struct RunSummary {
     /// Whether the run did not begin, because an SLS that it was asked for does not exist.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) lacks_named_sls: bool,
+    /// Whether the host has undone the run by itself.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_undone: bool,
+    /// The fingerprints of the IDs of some states that were undone, by the host or by this run. The
+    /// results of an operator's undo have no more of the original tags than these IDs.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) undone_ids: BTreeSet<u64>,
+    /// The fingerprints of the IDs that counted as undone, and that the host matches after the run.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) redone_ids: BTreeSet<u64>,
 }
 
 /// A set of states, of which only a limited number are known individually.
@@ -197,7 +208,8 @@ pub enum ReturnDefect {
 /// The facts that the state machine will need about the next returns of one minion.
 #[derive(Debug, Clone)]
 pub(crate) struct SummaryNeeds {
-    /// The states that count as failed or drifted on the host, or `None` if the job runs no states.
+    /// The fingerprints of the tags of the host's failed and drifted states, and of the IDs of its
+    /// undone states. `None` if the job runs no states.
     pub(crate) watched: Option<BTreeSet<u64>>,
     /// Whether the return of an earlier run may be stored after this one.
     pub(crate) may_overtake: bool,
@@ -408,7 +420,10 @@ fn summarize_run(outcome: &Unexpanded<Outcome>, needs: &SummaryNeeds) -> Option<
     };
 
     let changed = states.iter().filter(|state| state.status == StateStatus::Changed).count();
+    let is_undone = states.iter().any(|state| state.tag == UNDONE_TAG);
     let mut run = RunSummary {
+        is_undone,
+        undone_ids: undone_ids(&states, is_undone),
         states: Some(cast::saturating::<u32>(states.len())),
         changed: cast::saturating::<u32>(changed),
         failed: state_set(&states, |state| state.status.is_failure()),
@@ -418,6 +433,15 @@ fn summarize_run(outcome: &Unexpanded<Outcome>, needs: &SummaryNeeds) -> Option<
     };
     if !success || !run.failed.is_empty() {
         run.error = first_error(outcome);
+    }
+
+    // The results of an undone run describe the host as it was before the undo.
+    if is_undone {
+        return Some(run);
+    }
+    if !watched.is_empty() {
+        let ids = states.iter().filter(|state| state.is_in_order()).filter_map(id_fingerprint);
+        run.redone_ids = ids.filter(|id| watched.contains(id)).collect();
     }
 
     // Most hosts have neither failures nor drift, and then no tag needs to be hashed.
@@ -437,6 +461,18 @@ fn summarize_run(outcome: &Unexpanded<Outcome>, needs: &SummaryNeeds) -> Option<
         }
     }
     Some(run)
+}
+
+/// Returns [`RunSummary::undone_ids`] for a run with `states`, which the host may have undone.
+fn undone_ids(states: &[StateOutline<'_>], is_undone: bool) -> BTreeSet<u64> {
+    let changed = states.iter().filter(|state| state.status == StateStatus::Changed);
+    let undone =
+        changed.filter(|state| is_undone || state.tag.split("_|-").next() == Some(STEP_MODULE));
+    undone.filter_map(id_fingerprint).take(TRACKED_STATES_MAX).collect()
+}
+
+fn id_fingerprint(state: &StateOutline<'_>) -> Option<u64> {
+    state.tag.split("_|-").nth(1).map(fingerprint)
 }
 
 fn first_error(outcome: &Unexpanded<Outcome>) -> Option<String> {

@@ -7,6 +7,7 @@ use saltern_wire::plan::Leftover;
 use saltern_wire::plan::{ChangeCause, PlanId};
 use saltern_wire::stale::Staleness;
 use saltern_wire::state_run::StateStatus;
+use saltern_wire::undo::{PERIOD_DEFAULT, STEP_MODULE, UNDO};
 use saltern_wire::{JobId, LogicalTime, MinionId, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -123,6 +124,13 @@ pub struct StateSummary {
     pub comment: String,
     /// The changes that the state made or would make, in the format of Salt's `changes`.
     pub changes: Value,
+    /// The reason why the change could not be undone. Set only in the plan of a native minion.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub irreversible: Option<String>,
+    /// Whether the minion has undone the run after this change. The result with the function
+    /// `state.undo` then names the changes that stay. Absent if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub in_undone_run: bool,
 }
 
 impl Drift {
@@ -136,6 +144,26 @@ impl JobChanges {
     /// Returns the id of the plan, or `None` unless the job is a plan that would change something.
     pub fn plan_with_changes(&self) -> Option<PlanId> {
         self.plan.filter(|_| !self.changes.is_empty())
+    }
+
+    /// Returns whether the changes are the steps of an operator's undo, or of its plan.
+    pub fn is_undo(&self) -> bool {
+        self.changes.iter().any(|change| change.state.is_undo_step())
+    }
+
+    /// Returns the command line that applies `plan`, which is the id of these changes.
+    pub fn apply_command(&self, plan: PlanId) -> String {
+        if self.is_undo() {
+            format!("saltern apply {plan} --confirm-within {}s", PERIOD_DEFAULT.as_secs())
+        } else {
+            format!("saltern apply {plan}")
+        }
+    }
+
+    /// Returns the minions that have undone the run by themselves.
+    pub fn undone_minions(&self) -> BTreeSet<&MinionId> {
+        let reports = self.changes.iter().filter(|change| change.state.is_undo_report());
+        reports.flat_map(|change| &change.minions).collect()
     }
 
     /// Leaves out the results of all minions other than `kept`.
@@ -166,9 +194,26 @@ impl JobChanges {
 
 impl StateSummary {
     /// Returns a short label for this Salt state's result: the cause of the change if it is known
-    /// (only `state.plan` reports it), and otherwise the status.
+    /// (only `state.plan` reports it), and otherwise the status. An undone run has its own labels.
     pub fn label(&self) -> &'static str {
-        self.cause.map_or(self.status.as_str(), ChangeCause::as_str)
+        if self.is_undo_report() {
+            "undone"
+        } else if self.in_undone_run {
+            "before the undo"
+        } else {
+            self.cause.map_or(self.status.as_str(), ChangeCause::as_str)
+        }
+    }
+
+    /// Returns whether this is the result that a minion adds to a run that it has undone by itself.
+    /// Its comment is the report.
+    pub fn is_undo_report(&self) -> bool {
+        self.function == UNDO
+    }
+
+    /// Returns whether this is a step of an operator's undo.
+    pub fn is_undo_step(&self) -> bool {
+        self.function.split('.').next() == Some(STEP_MODULE)
     }
 
     /// Returns whether the state would make a change because the host was modified since the state

@@ -190,6 +190,7 @@ fn without_own_names(state: &StateSummary, minion: &MinionId, prefix: &str) -> S
         changes: replace_texts(&state.changes, &replace),
         function: state.function.clone(),
         source: state.source.clone(),
+        irreversible: state.irreversible.as_deref().map(replace),
         ..*state
     }
 }
@@ -238,6 +239,8 @@ mod tests {
                 cause: None,
                 comment: String::new(),
                 changes: json!({"diff": diff_of(id)}),
+                irreversible: None,
+                in_undone_run: false,
             };
             changes.add(&id.parse().unwrap(), 0, state);
         }

@@ -18,6 +18,7 @@ use saltern_wire::plan::{
 use saltern_wire::stale::{STALE_KEY, Staleness};
 use saltern_wire::state_run::{HIGHSTATE_DISABLED, StateRunVerdict, StateStatus, tagged_entries};
 use saltern_wire::stock::STOCK_KEY;
+use saltern_wire::undo::{IRREVERSIBLE_KEY, UNDONE_TAG};
 use saltern_wire::{JobId, LEFT_OUT, MinionId, Value};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +35,11 @@ const STATES_MAX: usize = 50_000;
 
 /// The maximum number of distinct warnings of minions that a summary shows.
 const WARNINGS_MAX: usize = 200;
+
+/// The notice of a job that has carried out an operator's undo.
+const AFTER_UNDO: &str = "an undo does not change the state tree, so these minions refuse \
+     automatic runs of the undone SLS until there is a new revision; correct the tree, or run \
+     `saltern files rollback`";
 
 /// An accumulator that groups equal state results from many minions into one summary.
 #[derive(Debug)]
@@ -63,7 +69,8 @@ pub fn parse_state_results(value: &Value) -> Option<Vec<StateSummary>> {
 
     let mut entries: Vec<_> = tagged_entries(value)?.collect();
     entries.sort_by_key(|(_, entry)| entry["__run_num__"].as_u64());
-    entries.into_iter().map(|(tag, entry)| parse_state_result(tag, entry)).collect()
+    let is_undone = value.get(UNDONE_TAG).is_some();
+    entries.into_iter().map(|(tag, entry)| parse_state_result(tag, entry, is_undone)).collect()
 }
 
 /// Returns the stale environments of a job's `revisions` that the state results `value` report as
@@ -255,12 +262,19 @@ impl ChangesBuilder {
         }
 
         let mut distinct = self.distinct.finish();
+        let has_undone = distinct.iter().any(|(_, GroupedChange { state, .. })| {
+            state.is_undo_step() && state.status == StateStatus::Changed && !state.in_undone_run
+        });
+        if has_undone {
+            self.changes.notices.push(AFTER_UNDO.to_owned());
+        }
+
         if !self.changes.stock.is_empty() {
             distinct = join_stock_changes(distinct, &self.changes.stock);
             self.changes.notices.push(format!(
                 "stock minions have weaker guarantees: {}; they are not limited to the planned \
                  changes, cannot tell drift from intended changes, report no leftovers and run no \
-                 health checks",
+                 health checks, and none of their changes can be undone",
                 name_some(&self.changes.stock)
             ));
         }
@@ -342,8 +356,9 @@ fn list_under(
 }
 
 /// Parses one entry of a state return, whose `tag` has Salt's form `module_|-id_|-name_|-function`.
-/// Returns `None` if the entry is malformed.
-fn parse_state_result(tag: &str, entry: &Value) -> Option<StateSummary> {
+/// `is_undone` says whether the minion has undone the run. Returns `None` if the entry is
+/// malformed.
+fn parse_state_result(tag: &str, entry: &Value, is_undone: bool) -> Option<StateSummary> {
     let module = tag.split_once("_|-")?.0;
     let function = tag.rsplit_once("_|-")?.1;
 
@@ -369,6 +384,8 @@ fn parse_state_result(tag: &str, entry: &Value) -> Option<StateSummary> {
         cause,
         comment,
         changes,
+        irreversible: entry[IRREVERSIBLE_KEY].as_str().map(str::to_owned),
+        in_undone_run: is_undone && status == StateStatus::Changed,
     })
 }
 
@@ -384,7 +401,8 @@ fn value_to_text(value: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_wire::job::OutcomeKind;
+    use saltern_wire::job::{OutcomeKind, Unexpanded};
+    use saltern_wire::undo::REPORT_KEY;
 
     /// Returns the notices of a plan in which each of 800 minions has the given warning.
     fn notices(warning_of: fn(usize) -> String) -> Vec<String> {
@@ -412,6 +430,26 @@ mod tests {
 
         assert_eq!(notices.len(), WARNINGS_MAX + 1);
         assert!(notices[WARNINGS_MAX].starts_with("there are more warnings"));
+    }
+
+    #[test]
+    fn a_packed_return_keeps_its_marks_and_its_undo_report() {
+        let state = json!({"result": true, "changes": {"a": 1}, IRREVERSIBLE_KEY: "it is a test"});
+        let mut value: Value =
+            (0..200).map(|id| (format!("a_|-{id}_|-b_|-c"), state.clone())).collect();
+        value[UNDONE_TAG] = json!({
+            "result": false, "changes": {}, "__run_num__": 200, REPORT_KEY: {"not_undone": ["b"]},
+        });
+        let kind = OutcomeKind::Finished;
+        let outcome = Outcome { kind, success: false, retcode: 2, value, duration_ms: 0 };
+
+        let packed = Unexpanded::decode(&outcome.to_body().unwrap()).unwrap().states.unwrap();
+
+        let expanded = json!(packed);
+        assert_eq!(expanded, outcome.value);
+        let states = parse_state_results(&expanded).unwrap();
+        assert_eq!(states[0].irreversible.as_deref(), Some("it is a test"));
+        assert_eq!([states[0].label(), states[200].label()], ["before the undo", "undone"]);
     }
 
     #[test]

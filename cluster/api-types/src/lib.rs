@@ -22,6 +22,7 @@
 //!   changes, grouping   the results of a plan or a state run, grouped across minions
 //!   equal_changes       which of those results count as the same change
 //!   operations          the jobs of a list, grouped by rollout, orchestration and so on
+//!   undo                guarding a state run, and undoing one
 //!   waiting             how long a command waits for a job
 //!
 //! Minions
@@ -106,6 +107,7 @@ pub mod sse;
 pub mod stall;
 pub mod statistics;
 mod token;
+pub mod undo;
 pub mod waiting;
 pub mod web_request;
 pub mod wording;
@@ -130,9 +132,11 @@ pub use token::{ClientToken, NewToken, TokenRequest, WhoAmI};
 use saltern_model::batch::BatchView;
 use saltern_model::key::KeyState;
 use saltern_wire::crypto::Fingerprint;
+use saltern_wire::function::Invocation;
 use saltern_wire::id::{ClusterId, JobId, LogIndex, MasterId, MinionId, Ordinal};
 use saltern_wire::job::Progress;
 use saltern_wire::master::{Endpoints, MasterState};
+use saltern_wire::state_call::{RunMode, StateCall, is_undo};
 use saltern_wire::state_table::StateTable;
 use saltern_wire::stock::MinionKind;
 use saltern_wire::target::Target;
@@ -363,6 +367,17 @@ pub struct JobSummary {
 }
 
 impl JobSummary {
+    /// Returns whether the job applies states. A dry run does not, and neither does an undo.
+    pub fn applies_states(&self) -> bool {
+        let call = Invocation {
+            function: self.function.clone(),
+            arguments: self.arguments.clone(),
+            keywords: self.keywords.clone(),
+        };
+        !is_undo(&self.function, &self.keywords)
+            && StateCall::of(&call).is_some_and(|run| run.mode == RunMode::Apply)
+    }
+
     /// Derives `outcome` from the state and the counts. Call it after changing any of them.
     pub fn update_outcome(&mut self) {
         self.outcome = match self.state {

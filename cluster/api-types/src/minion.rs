@@ -2,7 +2,7 @@
 
 use crate::revisions::GoodRunView;
 use crate::{Coverage, Presence};
-use saltern_model::host::{DriftSummary, StateRun};
+use saltern_model::host::{DriftSummary, StateRun, UndoSummary};
 use saltern_wire::agent::MinionProblems;
 use saltern_wire::freeze::Freeze;
 use saltern_wire::io::TransportStatus;
@@ -24,6 +24,8 @@ pub const RECENT_RUN_PERIOD: Duration = Duration::from_secs(8 * 24 * 3600);
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Condition {
+    /// A state run was undone, and no later run has applied its states again.
+    Undone,
     /// A state run has failed, and no later run has fixed what failed.
     Failed,
     /// The minion is not known to be connected to a master.
@@ -49,6 +51,9 @@ pub struct MinionCounts {
     pub healthy: u32,
     /// The number of minions with a failed state run.
     pub failed: u32,
+    /// The number of minions with an undone state run.
+    #[serde(default)]
+    pub undone: u32,
     /// The number of minions with drift.
     pub drifted: u32,
     /// The number of minions that are not known to be connected.
@@ -140,6 +145,9 @@ pub struct MinionView {
     /// The newest state run with a failure that no later run has fixed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_run: Option<StateRun>,
+    /// The newest undo whose states no later run has applied again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undone: Option<UndoSummary>,
     /// The drift that plans have found and that no later run has fixed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drift: Option<DriftSummary>,
@@ -228,6 +236,7 @@ impl MinionView {
             labels: Labels::new(),
             last_run: None,
             failed_run: None,
+            undone: None,
             drift: None,
             low_disk: None,
             master: None,
@@ -257,9 +266,10 @@ impl MinionView {
 
 impl Condition {
     /// All conditions, in the order in which counts are shown.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Healthy,
         Self::Failed,
+        Self::Undone,
         Self::Drifted,
         Self::Offline,
         Self::Frozen,
@@ -270,6 +280,7 @@ impl Condition {
     /// Returns the name of the condition, as the API spells it.
     pub fn as_str(self) -> &'static str {
         match self {
+            Self::Undone => "undone",
             Self::Failed => "failed",
             Self::Offline => "offline",
             Self::LowDisk => "low_disk",
@@ -285,9 +296,12 @@ impl Condition {
         match self {
             Self::LowDisk => "low on disk",
             Self::NoRecentRun => "without a recent run",
-            Self::Failed | Self::Offline | Self::Drifted | Self::Frozen | Self::Healthy => {
-                self.as_str()
-            }
+            Self::Undone
+            | Self::Failed
+            | Self::Offline
+            | Self::Drifted
+            | Self::Frozen
+            | Self::Healthy => self.as_str(),
         }
     }
 }
@@ -308,6 +322,7 @@ impl MinionCounts {
 
     fn count_mut(&mut self, condition: Condition) -> &mut u32 {
         match condition {
+            Condition::Undone => &mut self.undone,
             Condition::Failed => &mut self.failed,
             Condition::Offline => &mut self.offline,
             Condition::LowDisk => &mut self.low_disk,

@@ -68,6 +68,8 @@ pub enum ObstacleKind {
     BrokenPillar,
     /// The minion has applied a newer revision than the current one, and refuses to go back.
     NewerRevision,
+    /// A state run was undone, and the minion refuses to repeat it automatically.
+    Undone,
     /// A schedule of the cluster or of the minion's pillar is disabled.
     DisabledSchedule,
     /// An automation, a batch, an orchestration or a rollout is paused.
@@ -143,6 +145,7 @@ impl ObstacleKind {
             Self::TestMode => "test_mode",
             Self::BrokenPillar => "broken_pillar",
             Self::NewerRevision => "newer_revision",
+            Self::Undone => "undone",
             Self::DisabledSchedule => "disabled_schedule",
             Self::Paused => "paused",
             Self::Approval => "approval",

@@ -11,12 +11,16 @@
 //! | accepted the job and then disconnected           | one timeout, from when that was noticed  |
 //! | reboots for the job                              | for the announced time, and one timeout  |
 //! | is in any other state                            | one timeout after the last return        |
+//!
+//! In a guarded run, a minion that has disconnected or reboots also gets the time that it needs to
+//! notice that it is cut off, and to undo the run.
 
 use crate::{MissingMinion, Presence};
 use saltern_model::batch::BatchView;
 use saltern_wire::job::Progress;
+use saltern_wire::undo::{CONFIRM_KEYWORD, PERIOD_MAX};
 use saltern_wire::value::sanitize;
-use saltern_wire::{JobId, MinionId, catalog};
+use saltern_wire::{JobId, Map, MinionId, catalog};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -28,6 +32,10 @@ const NAMES_MAX: usize = 3;
 
 /// The longest time for which a command does not mention the minions that are running its job.
 const QUIET_MAX: Duration = Duration::from_secs(15);
+
+/// The time that a minion gets after the period of a guarded run. It is enough for all stages of an
+/// undo, including a reboot, and for the agent to connect again.
+const UNDO_ALLOWANCE: Duration = Duration::from_secs(300);
 
 /// The reason why a minion has not returned yet, as far as it affects the wait.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -101,6 +109,8 @@ struct Observed {
 pub struct Wait {
     jid: JobId,
     timeout: Duration,
+    /// The further time for a minion that the job may have cut off. Zero unless the job is guarded.
+    recovery: Duration,
     /// Whether the job runs states.
     runs_states: bool,
     /// Whether every state that a minion reaches is reported.
@@ -118,6 +128,7 @@ impl Wait {
         Self {
             jid,
             timeout,
+            recovery: Duration::ZERO,
             runs_states: catalog::is_in_state_module(function),
             shows_states: false,
             deadline: timeout,
@@ -129,6 +140,17 @@ impl Wait {
     /// Returns the time at which the command stops waiting, unless it learns something new.
     pub fn deadline(&self) -> Duration {
         self.deadline
+    }
+
+    /// Records the job's keyword arguments, which say whether it is a guarded run.
+    pub fn handle_keywords(&mut self, keywords: &Map) {
+        let period = keywords.get(CONFIRM_KEYWORD).filter(|_| self.runs_states).and_then(|value| {
+            let seconds = value.as_f64().or_else(|| value.as_str()?.parse().ok())?;
+            Duration::try_from_secs_f64(seconds).ok()
+        });
+        if let Some(period) = period.filter(|period| !period.is_zero()) {
+            self.recovery = period.min(PERIOD_MAX) + UNDO_ALLOWANCE;
+        }
     }
 
     /// Records that a minion has returned, which restarts the timeout.
@@ -211,11 +233,11 @@ impl Wait {
         let renewed = now + self.timeout;
         match delay {
             Delay::Running(_) | Delay::Queued | Delay::BehindEarlierJob => renewed,
-            Delay::Rebooting => renewed
+            Delay::Rebooting => (renewed + self.recovery)
                 .saturating_add(Duration::from_millis(minion.reboot_remaining_ms.unwrap_or(0))),
             Delay::Left => match before {
                 Some(Observed { delay: Delay::Left, deadline, .. }) => *deadline,
-                Some(_) | None => renewed,
+                Some(_) | None => renewed + self.recovery,
             },
 
             // A function such as `test.ping` is never accepted, and a host that hangs looks
@@ -258,6 +280,11 @@ impl Wait {
                 "disconnected while running the job; the batch keeps its slot until it returns"
                     .into(),
             ),
+            Delay::Left if !self.recovery.is_zero() => Some(format!(
+                "disconnected during a guarded run; waiting up to {} min for it to reconnect or to \
+                 undo the run",
+                (self.timeout + self.recovery).as_secs().div_ceil(60)
+            )),
             Delay::Left => Some(format!(
                 "disconnected while running the job; waiting up to {seconds} s for it to reconnect"
             )),
@@ -340,6 +367,19 @@ mod tests {
         let now = Duration::from_secs(second);
         let messages = wait.handle_missing(missing, None, Duration::ZERO, now);
         (wait.deadline().as_secs(), messages.join("\n"))
+    }
+
+    #[test]
+    fn a_minion_that_leaves_a_guarded_run_gets_the_time_to_undo_it() {
+        let left = minion("a", Progress::Accepted, Presence::Disconnected);
+        let mut wait = Wait { runs_states: true, ..wait_of_5_seconds() };
+        wait.handle_keywords(&Map::from_iter([(CONFIRM_KEYWORD.to_owned(), 60.into())]));
+
+        let (deadline, message) = observe(&mut wait, 2, &left);
+
+        assert_eq!(deadline, 2 + 5 + 60 + UNDO_ALLOWANCE.as_secs());
+        assert!(message.contains("or to undo the run"), "{message}");
+        assert_eq!(observe(&mut wait, 100, &left), (deadline, String::new()));
     }
 
     #[test]

@@ -17,6 +17,9 @@ use saltern_model::rollout::record::{RolloutExcerpt, Wave, removed_notice};
 use saltern_model::rollout::{RolloutPreview, RolloutRequest, RolloutSpec};
 use saltern_model::sealed_call::{seal_job_call, seal_url};
 use saltern_store::command::{Applied, AutomationCommand, Command, CommandError, Reply};
+use saltern_wire::job::Job;
+use saltern_wire::state_call::is_undo;
+use saltern_wire::undo::ATTACHED_GRAIN;
 use saltern_wire::{JobId, LogIndex, MinionId, Ordinal, RequestId, cast, sensitive};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,6 +40,7 @@ pub(crate) async fn preview(
     let Draft { spec, waves, mut notices } = draft(context, &actor, request).await?;
     let tables = context.tables();
     tables.check_rollout(&actor, &spec)?;
+    notices.extend(tables.guard_notices(&spec));
     let promotion = tables.promotion_of(&actor, &spec);
     notices.extend(promotion.map(|promotion| promotion.forecast_text()));
 
@@ -50,6 +54,8 @@ pub(crate) async fn preview(
         plan: spec.request.plan,
         budget: cast::saturating::<u32>(spec.budget),
         concurrency,
+        confirm_within_ms: spec.request.confirm_within_ms,
+        undo_on_failure: spec.request.undo_on_failure,
         waves: waves.iter().map(|wave| tables.sorted_names(&wave.minions)).collect(),
         unplanned: tables.sorted_names(&unplanned),
         back_to,
@@ -98,6 +104,8 @@ async fn draft(
         return Err(no_minions(&request));
     };
 
+    refuse_undo(&plan.job)?;
+
     let accepted = &plan.expected & tables.accepted_ordinals();
     let stock = tables.stock_minions_among(&accepted);
     check_stock_minions(&request, &report, &tables.sorted_names(&accepted), &stock)?;
@@ -141,6 +149,7 @@ async fn draft(
         sealed_url = Some(sealed);
     }
 
+    let unguarded = find_unguarded(context, actor, &request, minions).await?;
     let mut spec = RolloutSpec {
         id: context.jobs.new_jid(),
         budget: request.budget.slot_count(count),
@@ -154,6 +163,7 @@ async fn draft(
         by_admin: plan.job.by_admin,
         back_to: Vec::new(),
         minions: plan.expected.clone(),
+        unguarded,
         earlier_runs: Vec::new(),
         excerpt: RolloutExcerpt::default(),
     }
@@ -195,6 +205,45 @@ async fn draft(
         ));
     }
     Ok(Draft { spec, waves, notices })
+}
+
+/// Fails if `plan` is that of an undo, which has neither health checks nor revisions to go back to.
+fn refuse_undo(plan: &Job) -> Result<(), ApiError> {
+    if !is_undo(&plan.function, &plan.keywords) {
+        return Ok(());
+    }
+
+    Err(invalid(format!(
+        "plan {} is an undo, which cannot be rolled out; apply it with --batch instead of --waves",
+        plan.jid
+    )))
+}
+
+/// Returns the ordinals of those `minions` that lack the guard which `request` asks for. Their
+/// grains are read on a worker thread.
+async fn find_unguarded(
+    context: &Context,
+    actor: &Actor,
+    request: &RolloutRequest,
+    minions: Vec<(Ordinal, MinionId)>,
+) -> Result<RoaringBitmap, ApiError> {
+    if !request.is_guarded() {
+        return Ok(RoaringBitmap::new());
+    }
+
+    let tables = Arc::clone(context.replica.tables());
+    let read = move || -> Result<RoaringBitmap, ApiError> {
+        let mut unguarded = RoaringBitmap::new();
+        for (ordinal, id) in minions {
+            let grains = tables.facts(&id)?.map(|record| record.facts).unwrap_or_default();
+            let is_attached = grains.get(ATTACHED_GRAIN).is_some_and(|value| *value == true);
+            if is_attached || tables.is_stock(ordinal) {
+                unguarded.insert(ordinal.0);
+            }
+        }
+        Ok(unguarded)
+    };
+    context.jobs.matching().run(&actor.name, read).await?
 }
 
 /// Fails if the plan `report` has a state that cannot succeed. Its minions would apply their other

@@ -456,7 +456,7 @@ impl Search<'_> {
                 // The leader stops waiting for a minion at the rollout's time limit or timeout. If
                 // those are longer than `LONG_RUN`, give the leader that long to act.
                 let request = &rollout.spec.request;
-                let timeout = Duration::from_millis(request.timeout_ms);
+                let timeout = request.offline_time_max();
                 let limit = request.run_time_max().unwrap_or_default().max(timeout);
                 let long_run = LONG_RUN.max(limit.saturating_add(LEADER_DELAY_MAX));
                 let search = Search { long_run, ..*self };

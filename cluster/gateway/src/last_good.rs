@@ -89,7 +89,7 @@ fn note_run(
     outcome: &Outcome,
 ) -> Option<GoodRun> {
     let StateCall { mode, selection, .. } = StateCall::of(call)?;
-    if mode != RunMode::Apply || selection == Selection::AdHoc {
+    if mode != RunMode::Apply || matches!(selection, Selection::AdHoc | Selection::Undo) {
         return None;
     }
     let results = outcome.value.as_object()?;

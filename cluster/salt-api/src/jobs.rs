@@ -115,6 +115,7 @@ async fn follow(native: &Native, job: &SubmittedJob, mut wait: Wait) -> Result<R
             // No return can be stored during an election, so that time does not count.
             last_return += elapsed().saturating_sub(asked);
             let now = elapsed();
+            wait.handle_keywords(&view.summary.keywords);
             wait.handle_missing(&view.missing, view.summary.batch.as_ref(), last_return, now);
             if now >= wait.deadline() {
                 break;

@@ -1,10 +1,11 @@
 //! Tests that render the pages for plans, jobs, saved jobs, tokens, secrets and the audit log.
 
 use crate::session::Viewer;
-use crate::{audit, plans, rollout_start, run, saved_jobs, secrets, states, tokens};
+use crate::{audit, plans, rollout_start, run, saved_jobs, secrets, states, tokens, undo};
 use maud::Markup;
 use saltern_api::http::HttpError;
 use saltern_api_types::changes::JobChanges;
+use saltern_api_types::undo::UndoScope;
 use saltern_api_types::{AuditPage, MissingMinion, NewToken, SubmitJobRequest};
 use saltern_model::access::{Grant, Role, TokenRecord};
 use saltern_model::audit::{AuditEntry, AuditHash, AuditHead};
@@ -74,7 +75,12 @@ pub(super) fn plan(notice: &str) -> JobChanges {
 }
 
 fn confirm_plan(report: &JobChanges) -> Result<Markup, HttpError> {
-    plans::confirm_body(&viewer(Role::Operator), report, &plans::ApplyForm::for_all(), request_id())
+    plans::confirm_body(
+        &viewer(Role::Operator),
+        report,
+        &plans::ApplyForm::for_all(report),
+        request_id(),
+    )
 }
 
 fn saved_command(text: &str) -> SavedJob {
@@ -128,6 +134,8 @@ pub(super) fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
         plan: plan_id(),
         budget: 1,
         concurrency: 1,
+        confirm_within_ms: 60_000,
+        undo_on_failure: false,
         waves: vec![vec![minion("web-1")]],
         unplanned: vec![minion("web-2")],
         back_to: Vec::new(),
@@ -146,6 +154,7 @@ pub(super) fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
     let created = NewToken { record: record.clone(), token: Some(text.to_owned()) };
     let readers = SecretReaders { minions: vec![text.to_owned()], ..SecretReaders::default() };
     let secret = SecretRecord { name: text.to_owned(), readers, set: NOW, by: text.to_owned() };
+    let scope = UndoScope { minions: [minion("web-1")].into(), ..UndoScope::default() };
 
     vec![
         ("run", run::form_body(&parse(fields.clone()))),
@@ -155,6 +164,7 @@ pub(super) fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
         ("plan", plans::form_body(&admin, &parse(fields.clone()), request_id())),
         ("check", states::check_form(&admin, request_id())),
         ("apply?", confirm_plan(&plan(text)).expect("a page")),
+        ("undo", undo::form_body(&admin, plan_id().jid, &scope, request_id())),
         ("rollout options", rollout_start::form_body(&admin, plan_id(), &rollout_form)),
         (
             "rollout?",
@@ -185,6 +195,28 @@ fn the_confirmation_applies_exactly_the_plan_that_it_shows() {
     assert!(html.contains(&format!("action=\"/ui/plans/{PLAN}/apply\"")), "{html}");
     assert!(html.contains("file.managed /a"), "{html}");
     assert!(html.contains("will not be changed: <a href=\"/ui/minions/web-2\">"), "{html}");
+}
+
+#[test]
+fn a_plan_marks_the_changes_that_cannot_be_undone() {
+    let mut report = plan("x");
+    assert!(!states::distinct_changes(&report).into_string().contains("cannot be undone"));
+
+    report.changes[0].state.irreversible = Some("it is too large".into());
+
+    let html = states::distinct_changes(&report).into_string();
+    assert!(html.contains("It cannot be undone, because it is too large"), "{html}");
+}
+
+#[test]
+fn the_page_of_an_undone_run_has_its_whole_report() {
+    let mut report = plan("x");
+    report.changes[0].state.function = "state.undo".into();
+    report.changes[0].state.comment = "restored /a\n".repeat(1000) + "not undone: nginx";
+
+    let html = states::distinct_changes(&report).into_string();
+
+    assert!(html.contains("This run was undone.") && html.contains("not undone: nginx"), "{html}");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The markup for the health of minions that several pages share: conditions, their reasons, state
 //! runs, labels and shares in percent.
 
-use crate::components::{Tone, badge, code, minion_path};
+use crate::components::{Tone, badge, code, job_path, minion_path};
 use crate::html::Path;
 use crate::notices::prose;
 use crate::text::NO_VALUE;
@@ -26,7 +26,9 @@ pub(super) fn condition_tone(condition: Condition) -> Tone {
     match condition {
         Condition::Healthy => Tone::Good,
         Condition::Failed | Condition::Offline => Tone::Bad,
-        Condition::LowDisk | Condition::Drifted | Condition::Frozen => Tone::Warn,
+        Condition::Undone | Condition::LowDisk | Condition::Drifted | Condition::Frozen => {
+            Tone::Warn
+        }
         Condition::NoRecentRun => Tone::Plain,
     }
 }
@@ -49,6 +51,13 @@ pub(super) fn condition_reason(
 ) -> Markup {
     html! {
         @match condition {
+            Condition::Undone => {
+                @if let Some(undo) = &minion.undone {
+                    @if undo.by_operator { "An operator " } @else { "The host " }
+                    a href=(job_path(undo.jid)) { "undid a state run" }
+                    " " (age(undo.time, now)) ". Fix the states, and apply them again."
+                }
+            },
             Condition::Failed => {
                 @if let Some(run) = &minion.failed_run {
                     (code(&run.function)) " " (age(run.time, now)) ": "

@@ -22,7 +22,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 use saltern_api::http::{HttpError, JsonBody, Operator, PathPart, Query};
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
-use saltern_api::routes::{Api, changes, history, job, job_control};
+use saltern_api::routes::{Api, changes, history, job, job_control, undo};
 use saltern_api_types::changes::JobChanges;
 use saltern_api_types::operations::{JobEntry, group_jobs};
 use saltern_api_types::query::JobHistoryQuery;
@@ -263,6 +263,10 @@ pub async fn show(
     let now = freshness.now(&api);
     let job = &view.summary;
 
+    let offers_undo = job.state == JobState::Done
+        && job.applies_states()
+        && undo::is_permitted(&api, &operator, &view.minions);
+
     // A state run is shown as its distinct changes. If its returns are too long to be compared,
     // they are listed like those of any other job.
     let changes = if states::returns_state_results(&job.function) {
@@ -277,7 +281,7 @@ pub async fn show(
     let has_live_output = job.state == JobState::Open
         && api.consensus.tables().job(&job.jid)?.is_some_and(|record| record.job.follow);
     let body = html! {
-        (show_body(&viewer, &view, changes.as_ref(), &parameters, now))
+        (show_body(&viewer, &view, changes.as_ref(), &parameters, now, offers_undo))
         @if has_live_output { (live_output(job.jid)) }
     };
 
@@ -302,6 +306,7 @@ pub(super) fn show_body(
     changes: Option<&JobChanges>,
     parameters: &ShowParameters,
     now: LogicalTime,
+    offers_undo: bool,
 ) -> Markup {
     let job = &view.summary;
     let failed = view.returns.values().filter(|result| result.is_failure()).count();
@@ -342,6 +347,7 @@ pub(super) fn show_body(
             p class="actions" {
                 @if let Some(changes) = changes { (super::plans::action_links(changes)) }
                 (super::run::repeat_links(job))
+                @if offers_undo { " " (super::undo::link(job.jid)) }
             }
         }
     };

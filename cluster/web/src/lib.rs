@@ -69,6 +69,7 @@ mod text;
 mod time_range;
 mod titles;
 mod tokens;
+mod undo;
 mod work;
 
 use axum::Router;
@@ -188,6 +189,7 @@ fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
             get(orchestrations::confirm).merge(post(orchestrations::change)),
         )
         .route("/ui/rollouts/{jid}/change", get(rollouts::confirm).merge(post(rollouts::change)))
+        .route("/ui/undo/{jid}", get(undo::show).merge(post(undo::plan)))
         .route("/ui/freezes/change", post(freezes::change))
         .route(
             "/ui/freezes/environment/lift",

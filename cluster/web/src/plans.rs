@@ -23,10 +23,12 @@ use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, changes};
 use saltern_api_types::SubmitJobRequest;
 use saltern_api_types::changes::JobChanges;
+use saltern_api_types::undo::{guard_arguments, parse_period};
 use saltern_wire::function::split_command_line;
 use saltern_wire::plan::PlanId;
 use saltern_wire::target::Target;
 use saltern_wire::text::plural;
+use saltern_wire::undo::PERIOD_DEFAULT;
 use saltern_wire::{MinionId, RequestId};
 use serde::Deserialize;
 use std::sync::Arc;
@@ -60,6 +62,10 @@ pub struct ApplyForm {
     batch: BatchFields,
     /// The time for which the job waits for offline minions, as a duration.
     queue: String,
+    /// The period of a guarded run, as a duration.
+    confirm_within: String,
+    /// The checkbox that makes a minion undo its run if a state fails.
+    undo_on_failure: String,
 }
 
 impl PlanForm {
@@ -77,18 +83,30 @@ impl PlanForm {
 }
 
 impl ApplyForm {
-    /// Returns the form that applies a plan to all of its minions at once.
-    pub(super) fn for_all() -> Self {
-        Self { target: TargetFields::of(&Target::glob("*")), ..Self::default() }
+    /// Returns the form that applies the plan in `report` to all of its minions at once. An undo
+    /// is guarded.
+    pub(super) fn for_all(report: &JobChanges) -> Self {
+        let period = report.is_undo().then(|| format!("{}s", PERIOD_DEFAULT.as_secs()));
+        Self {
+            target: TargetFields::of(&Target::glob("*")),
+            confirm_within: period.unwrap_or_default(),
+            ..Self::default()
+        }
     }
 
     /// Builds the request that applies `plan`. Fails with `Invalid` if a field is malformed.
     fn to_request(&self, plan: PlanId) -> Result<SubmitJobRequest, HttpError> {
-        Ok(SubmitJobRequest {
+        let mut request = SubmitJobRequest {
             batch: self.batch.parse()?,
             ttl_ms: parse_millis(&self.queue)?,
             ..SubmitJobRequest::apply_plan(self.target.parse()?, plan)
-        })
+        };
+
+        let period =
+            non_empty(&self.confirm_within).map(parse_period).transpose().map_err(invalid)?;
+        let undo_on_failure = parse_checkbox("undo_on_failure", &self.undo_on_failure)?;
+        request.raw_arguments.extend(guard_arguments(period, undo_on_failure));
+        Ok(request)
     }
 }
 
@@ -131,7 +149,7 @@ pub async fn confirm(
 ) -> Result<Response, HttpError> {
     let answer = changes::show(State(Arc::clone(&api)), operator, id, fresh).await?;
     let (freshness, report) = Freshness::split(answer);
-    let body = confirm_body(&viewer, &report, &ApplyForm::for_all(), new_request_id(&api))?;
+    let body = confirm_body(&viewer, &report, &ApplyForm::for_all(&report), new_request_id(&api))?;
 
     let freshness = Some(freshness);
     let page = Page { title: "Apply this plan?", tab: Tab::Plan, freshness, stream: None, body };
@@ -163,8 +181,11 @@ pub(super) fn action_links(report: &JobChanges) -> Markup {
         @if let Some(plan) = report.plan_with_changes() {
             a id="apply" class="button" href=(plan_path(plan, "apply")) { "Apply…" }
             " "
-            a id="roll-out" class="button quiet" href=(plan_path(plan, "rollout")) { "Roll out…" }
-            " "
+            @if !report.is_undo() {
+                @let path = plan_path(plan, "rollout");
+                a id="roll-out" class="button quiet" href=(path) { "Roll out…" }
+                " "
+            }
         }
     }
 }
@@ -233,6 +254,12 @@ pub(super) fn confirm_body(
                 (form.batch.controls())
                 (text_field("queue", "Wait for offline minions, such as 7d", &form.queue, "no"))
             }
+            details class="more" open[!form.confirm_within.is_empty()] {
+                summary id="guard" { "Let minions undo the changes by themselves" }
+                @let label = "Undo if no master can be reached for this long, such as 60s";
+                (text_field("confirm_within", label, &form.confirm_within, "none"))
+                (checkbox("undo_on_failure", "Undo if a state fails", &form.undo_on_failure))
+            }
             p class="actions" {
                 button id="do" { "Apply plan" }
                 " "
@@ -274,12 +301,15 @@ mod tests {
     #[test]
     fn a_plan_is_applied_with_its_cutoff_and_the_options_of_the_form() {
         let plan = "20261123000630290107-1500";
-        let fields = json!({"target": "web-1", "batch": "2", "queue": "1h"});
+        let fields = json!({
+            "target": "web-1", "batch": "2", "queue": "1h", "confirm_within": "2m",
+            "undo_on_failure": "true",
+        });
         let form: ApplyForm = serde_json::from_value(fields).expect("a form");
 
         let request = form.to_request(plan.parse().expect("a plan")).expect("a request");
 
-        assert_eq!(request.raw_arguments, [plan]);
+        assert_eq!(request.raw_arguments, [plan, "confirm_within=120", "undo_on_failure=True"]);
         assert_eq!(request.target, Target::glob("web-1"));
         assert_eq!(request.batch.map(|batch| batch.to_string()), Some("2 at a time".into()));
         assert_eq!(request.ttl_ms, Some(3_600_000));

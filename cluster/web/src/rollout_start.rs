@@ -21,6 +21,7 @@ use saltern_api::http::{HttpError, JsonBody, PathPart};
 use saltern_api::routes::Api;
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::rollout::{self, MayRollOut};
+use saltern_api_types::undo::parse_period;
 use saltern_model::access::site_of;
 use saltern_model::automation::AutomationId;
 use saltern_model::automation::workflow::WorkflowKind;
@@ -52,6 +53,8 @@ pub struct RolloutForm {
     window: String,
     back_to: String,
     no_rollback: String,
+    confirm_within: String,
+    undo_on_failure: String,
 }
 
 impl RolloutForm {
@@ -60,6 +63,8 @@ impl RolloutForm {
         let size = |text: &str| text.parse::<BatchSize>().map_err(invalid);
         let waves = list_items(&self.waves).map(size).collect::<Result<Vec<_>, _>>()?;
         let time_limit = non_empty(&self.time_limit).map(parse_time_limit).transpose();
+        let period = non_empty(&self.confirm_within).map(parse_period).transpose();
+        let period_ms = period.map_err(invalid)?.map(cast::millis);
 
         let default = RolloutRequest::new(plan);
         let request = RolloutRequest {
@@ -76,12 +81,14 @@ impl RolloutForm {
             window: non_empty(&self.window).map(|name| AutomationId(name.to_owned())),
             back_to: non_empty(&self.back_to).map(str::to_owned),
             no_rollback: parse_checkbox("no_rollback", &self.no_rollback)?,
+            confirm_within_ms: period_ms.unwrap_or(default.confirm_within_ms),
+            undo_on_failure: parse_checkbox("undo_on_failure", &self.undo_on_failure)?,
         };
         request.check().map_err(invalid)?;
         Ok(request)
     }
 
-    fn fields(&self) -> [Field<'_>; 12] {
+    fn fields(&self) -> [Field<'_>; 14] {
         [
             ("waves", &self.waves),
             ("budget", &self.budget),
@@ -95,6 +102,8 @@ impl RolloutForm {
             ("window", &self.window),
             ("back_to", &self.back_to),
             ("no_rollback", &self.no_rollback),
+            ("confirm_within", &self.confirm_within),
+            ("undo_on_failure", &self.undo_on_failure),
         ]
     }
 }
@@ -218,6 +227,7 @@ pub(super) fn form_body(viewer: &Viewer, plan: PlanId, form: &RolloutForm) -> Ma
     let budget = default.budget.to_string();
     let offline = write_millis(default.timeout_ms);
     let time_limit = write_millis(default.time_limit_ms);
+    let period = write_millis(default.confirm_within_ms);
 
     html! {
         form class="column" method="post" action=(plan_path(plan, "rollout")) {
@@ -230,9 +240,15 @@ pub(super) fn form_body(viewer: &Viewer, plan: PlanId, form: &RolloutForm) -> Ma
             (text_field("soak", "Soak time after each wave", &form.soak, "0s"))
             (text_field("offline_limit", "Longest time offline", &form.offline_limit, &offline))
             (text_field("time_limit", "Time limit of a state run", &form.time_limit, &time_limit))
+            (text_field("confirm_within", "Confirm within", &form.confirm_within, &period))
+            p class="hint" {
+                "A minion that cannot reach a master for this long undoes the change. Enter "
+                (code("none")) " to turn that off."
+            }
             (text_field("check", "URL to request after each wave", &form.check, "none"))
             (text_field("window", "Maintenance window", &form.window, "none"))
             (text_field("back_to", "States to roll back to", &form.back_to, "the last good ones"))
+            (checkbox("undo_on_failure", "Undo a run that fails", &form.undo_on_failure))
             (checkbox("no_rollback", "Do not roll back after a failure", &form.no_rollback))
             (checkbox("approve", "Wait for approval before each later wave", &form.approve))
             p class="actions" {
@@ -288,7 +304,7 @@ pub(super) fn preview_body(
             @if let Some(window) = &request.window { (fact("Maintenance window", code(window))) }
         }
         (table(&plural(preview.waves.len(), "wave"), &["Wave", "Size", "Minions"], rows))
-        p { (preview.stop_text()) }
+        p { (preview.stop_text()) " " (preview.guard_text()) }
         @for step in &preview.back_to { p { "Rollback: " (step.to_string()) } }
         form method="post" action=(plan_path(plan, "rollout")) {
             (change_fields(viewer, request_id))
@@ -326,6 +342,7 @@ mod tests {
             "waves": "2, 100%", "budget": "5%", "healthy_for": "1s", "soak": "2s",
             "check": "https://a.example/", "approve": "true", "window": "night", "back_to": "7",
             "batch": "10%", "offline_limit": "3s", "time_limit": "none",
+            "confirm_within": "none", "undo_on_failure": "true",
         });
         let typed: RolloutForm = serde_json::from_value(typed).expect("a form");
 
@@ -337,7 +354,7 @@ mod tests {
             "plan": plan(), "waves": ["2", "100%"], "budget": "5%", "healthy_for_ms": 1000,
             "soak_ms": 2000, "timeout_ms": 3000, "check_url": "https://a.example/",
             "approve": true, "window": "night", "back_to": "7", "concurrency": "10%",
-            "time_limit_ms": 0,
+            "time_limit_ms": 0, "confirm_within_ms": 0, "undo_on_failure": true,
         });
         assert_eq!(json!(posted.to_request(plan()).expect("a request")), expected);
     }

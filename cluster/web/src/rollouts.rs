@@ -19,7 +19,7 @@ use maud::{Markup, html};
 use saltern_api::http::{HttpError, Operator, PathPart, Query};
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::rollout::{self, MayRollOut};
-use saltern_api::routes::{Api, changes};
+use saltern_api::routes::{Api, changes, undo};
 use saltern_api_types::ApiErrorCode;
 use saltern_api_types::changes::JobChanges;
 use saltern_api_types::query::{RolloutListQuery, RolloutQuery};
@@ -82,12 +82,18 @@ pub async fn show(
     let answer = rollout::show(State(Arc::clone(&api)), operator.clone(), id, query, fresh).await?;
     let (freshness, view) = Freshness::split(answer);
 
+    let entries = view.waves.iter().flat_map(|wave| &wave.minions);
+    let minions: Vec<MinionId> = entries.map(|entry| entry.minion.clone()).collect();
+    let offers_undo = view.summary.status.has_ended()
+        && view.summary.changed > 0
+        && undo::is_permitted(&api, &operator, &minions);
+
     // The page is still useful if the plan has left the job cache, or is too large to be grouped.
     let plan = PathPart(view.summary.plan.to_string());
     let answer =
         changes::show(State(Arc::clone(&api)), operator, plan, Fresh::already_checked()).await;
     let changes = answer.map(|answer| answer.0.value);
-    let body = show_body(&viewer, &view, changes.as_ref(), freshness.now(&api));
+    let body = show_body(&viewer, &view, changes.as_ref(), freshness.now(&api), offers_undo);
 
     let outline = PlanOutline::read(&api, view.summary.plan.jid);
     let title = rollout_title(&view.summary, outline.as_ref());
@@ -204,10 +210,14 @@ pub(super) fn show_body(
     view: &RolloutView,
     plan: Result<&JobChanges, &HttpError>,
     now: LogicalTime,
+    offers_undo: bool,
 ) -> Markup {
     let has_stopped = view.summary.stop.is_some();
     html! {
-        (live_section("rollout", overview(viewer, view, now)))
+        (live_section("rollout", html! {
+            (overview(viewer, view, now))
+            @if offers_undo { p class="actions" { (super::undo::link(view.summary.id)) } }
+        }))
         h2 { "Changes" }
         @match plan {
             Ok(plan) => { (states::planned_changes(plan)) },
@@ -300,6 +310,8 @@ fn overview(viewer: &Viewer, view: &RolloutView, now: LogicalTime) -> Markup {
             (fact("Soak time", duration_or(view.soak_ms, "none")))
             (fact("Offline limit", human_millis(view.timeout_ms)))
             (fact("Time limit", duration_or(view.time_limit_ms, "none")))
+            (fact("Confirm within", duration_or(view.confirm_within_ms, "unguarded")))
+            (fact("Undo on failure", if view.undo_on_failure { "yes" } else { "no" }))
             (fact("Approval", if view.approve { "before each later wave" } else { "none" }))
             @if let Some(site) = &view.check_site { (fact("URL check", code(site))) }
             @if let Some(window) = &view.window { (fact("Maintenance window", code(window))) }

@@ -28,6 +28,10 @@ use saltern_wire::{LEFT_OUT, LogicalTime, MinionId, RequestId, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// The alert above the results of a run that a minion has undone.
+const UNDONE_NOTE: &str =
+    "This run was undone. Its changes are gone, unless they are named as not undone.";
+
 // The following limits keep a page small enough that the browser does not stall.
 
 /// The maximum number of entries in a page's main list, such as the Salt states of one run.
@@ -100,14 +104,16 @@ pub(super) fn distinct_changes(job: &JobChanges) -> Markup {
     let plan = job.plan_with_changes();
     let links = |minions: &[MinionId]| minion_links(job, minions);
     let changes = failures_first(job);
+    let undone: Vec<MinionId> = job.undone_minions().into_iter().cloned().collect();
 
     html! {
+        @if !undone.is_empty() { div class="alert bad" { (UNDONE_NOTE) (links(&undone)) } }
         @for notice in &job.notices { p class="alert warn" { (prose(notice)) } }
         h2 { (plural(job.changes.len(), "distinct change")) }
         dl class="facts small" {
             (fact("Revisions", revision_links(job)))
             @if let Some(plan) = plan {
-                (fact("On the command line", html! { code { "saltern apply " (plan) } }))
+                (fact("On the command line", html! { code { (job.apply_command(plan)) } }))
             }
         }
 
@@ -176,7 +182,8 @@ pub(super) fn planned_changes(plan: &JobChanges) -> Markup {
 /// Returns the changes of `job` with the failures first, and otherwise in the order of the run.
 fn failures_first(job: &JobChanges) -> Vec<&GroupedChange> {
     let mut changes: Vec<&GroupedChange> = job.changes.iter().collect();
-    changes.sort_by_key(|change| !change.state.status.is_failure());
+    changes
+        .sort_by_key(|change| (!change.state.is_undo_report(), !change.state.status.is_failure()));
     changes
 }
 
@@ -205,12 +212,16 @@ pub(super) fn state_results(value: &Value) -> Option<Markup> {
     if states.len() > ENTRIES_MAX {
         states.sort_by_key(|state| !state.status.is_failure());
     }
+    states.sort_by_key(|state| !state.is_undo_report());
 
     let entries = value.as_object()?.values();
     let revisions: BTreeSet<_> =
         entries.filter_map(|entry| entry["__revision__"].as_str()).collect();
 
     Some(html! {
+        @if states.iter().any(StateSummary::is_undo_report) {
+            p class="alert bad" { (UNDONE_NOTE) }
+        }
         (render_first(NESTED_ITEMS_MAX, revisions.iter(), |revision| html! {
             p class="hint names" { "Revision " code { (truncate(revision, LINE_CHARS_MAX)) } }
         }))
@@ -332,7 +343,7 @@ fn count_minions<'a>(checks: impl IntoIterator<Item = &'a Drift>) -> String {
 /// Renders the result of one state. `minions` is shown between the heading and the details.
 fn state_entry(state: &StateSummary, minions: Option<Markup>) -> Markup {
     let tone = match state.status {
-        _ if state.is_drift() => Tone::Warn,
+        _ if state.is_drift() || state.in_undone_run => Tone::Warn,
         StateStatus::Failed | StateStatus::Refused => Tone::Bad,
         StateStatus::Changed => Tone::Good,
         StateStatus::WouldChange => Tone::Busy,
@@ -347,6 +358,12 @@ fn state_entry(state: &StateSummary, minions: Option<Markup>) -> Markup {
                 (badge(tone, state.label()))
                 code { (truncate(&heading, LINE_CHARS_MAX)) }
                 span class="hint" { (truncate(&state.source, LINE_CHARS_MAX)) }
+                @if let Some(reason) = &state.irreversible {
+                    @let reason = truncate(reason, LINE_CHARS_MAX);
+                    span title={ "It cannot be undone, because " (reason) } {
+                        (badge(Tone::Warn, "cannot be undone"))
+                    }
+                }
             }
             @if let Some(minions) = minions { (minions) }
             (state_details(state))
@@ -372,6 +389,11 @@ fn leftover_entry(leftover: &Leftover, minions: Option<Markup>) -> Markup {
 
 /// Renders the details of a state's result, with added and removed lines in colour.
 fn state_details(state: &StateSummary) -> Markup {
+    // The report ends with what was not undone, so it must not be cut short.
+    if state.is_undo_report() {
+        return html! { pre { (state.comment) } };
+    }
+
     // Ask for one line too many. If that line exists, it becomes the note that there is more.
     let mut lines = state.details(LINES_MAX + 1);
     if let Some(last) = lines.get_mut(LINES_MAX) {

@@ -436,7 +436,7 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
         ("keys", key_list(&user, &keys)),
         ("key", keys::confirm_body(&user, Decision::Accept, &selected_keys, request_id)),
         ("jobs", job_list(listed_jobs)),
-        ("job", jobs::show_body(&user, &job, None, &Default::default(), NOW)),
+        ("job", jobs::show_body(&user, &job, None, &Default::default(), NOW, true)),
         ("result", jobs::result_body(&job, &minion("web-1"), &job_history(text))),
         ("mine", mine::body(&Default::default(), Some(&mine_entries))),
         ("rules", reactor::list_body(std::slice::from_ref(&rule), NOW)),
@@ -450,7 +450,7 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
         ("orchestrations", orchestrations::list_body(&orchestration_list, false, NOW)),
         ("orchestration", orchestrations::show_body(&user, &orchestration, &BTreeSet::new(), NOW)),
         ("rollouts", rollouts::list_body(std::slice::from_ref(&rollout.summary), |_| None, NOW)),
-        ("rollout", rollouts::show_body(&user, &rollout, Ok(&action_tests::plan(text)), NOW)),
+        ("rollout", rollouts::show_body(&user, &rollout, Ok(&action_tests::plan(text)), NOW, true)),
         ("masters", masters::body(&cluster_status(text), &[])),
         ("settings", settings::body(&Settings { state_top: text.into(), ..Settings::default() })),
         ("drills", drills::list_body(&[report_summary(text)])),
@@ -700,8 +700,9 @@ fn a_user_is_offered_only_the_actions_of_their_role() {
 
     // Killing a job takes an operator.
     let job = job_view("x");
-    let job_page =
-        |role| jobs::show_body(&user(role), &job, None, &Default::default(), NOW).into_string();
+    let job_page = |role| {
+        jobs::show_body(&user(role), &job, None, &Default::default(), NOW, false).into_string()
+    };
     assert!(job_page(Role::Operator).contains("Kill…"));
     assert!(!job_page(Role::Viewer).contains("Kill…"));
 
@@ -757,7 +758,7 @@ fn no_page_shows_the_internal_keywords_of_a_job() {
     let mut view = job_view("x");
     view.summary.keywords.insert("__healthy_for__".to_owned(), Value::from(0.0));
 
-    let page = jobs::show_body(&viewer("x"), &view, None, &Default::default(), NOW);
+    let page = jobs::show_body(&viewer("x"), &view, None, &Default::default(), NOW, false);
     for html in [page, job_list(vec![view.summary])].map(Markup::into_string) {
         assert!(html.contains("x=") && !html.contains("__healthy_for__"), "{html}");
     }
@@ -767,7 +768,8 @@ fn no_page_shows_the_internal_keywords_of_a_job() {
 fn the_page_of_a_rollout_shows_its_changes_and_its_id() {
     let plan = action_tests::plan("x");
 
-    let html = rollouts::show_body(&viewer("x"), &rollout_view("x"), Ok(&plan), NOW).into_string();
+    let html =
+        rollouts::show_body(&viewer("x"), &rollout_view("x"), Ok(&plan), NOW, false).into_string();
 
     assert!(html.contains("file.managed /a"), "{html}");
     assert!(html.contains("<code>20261123000630290107</code>"), "{html}");

@@ -8,6 +8,7 @@ use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::plan::{APPLY_PLAN, DEPLOY, PLAN};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::text::{plural, truncate};
+use saltern_wire::undo::UNDO_KEYWORD;
 use saltern_wire::{JobId, Map, Value, sensitive};
 
 /// The most characters of an argument or a target in a title.
@@ -137,6 +138,12 @@ fn target_text(target: &Target) -> String {
 }
 
 fn states_text(arguments: &[Value], keywords: &Map) -> String {
+    if let Some(jids) = keywords.get(UNDO_KEYWORD).and_then(Value::as_str) {
+        return match jids.split(',').count() {
+            1 => format!("the undo of job {}", truncate(jids, PART_CHARS_MAX)),
+            count => format!("the undo of {count} jobs"),
+        };
+    }
     main_argument(arguments, keywords).unwrap_or_else(|| "the highstate".to_owned())
 }
 

@@ -162,6 +162,7 @@ fn run_engine(
         is_startup: false,
         source: work.source,
         live: None,
+        prober: None,
     };
 
     let (_, settings) = work.host.take().unwrap_or_default();

@@ -13,8 +13,8 @@ const LABELS: [(&str, &str); 24] = [
     ("class", "The class of the HTTP status: `2xx`, `4xx`, `5xx` or `other`."),
     (
         "condition",
-        "A minion's condition: `healthy`, `failed`, `drifted`, `offline`, `frozen`, `low_disk` \
-         or `no_recent_run`.",
+        "A minion's condition: `healthy`, `failed`, `undone`, `drifted`, `offline`, `frozen`, \
+         `low_disk` or `no_recent_run`.",
     ),
     ("database", "One of the master's two databases: `log` (the Raft log) or `state`."),
     ("event", "What happened to a connection, or to a minion that waits to connect."),

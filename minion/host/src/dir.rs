@@ -23,6 +23,7 @@
 //!   startup_reboot            when `startup_states` last rebooted the host
 //!   output/JID   the recent output of a followed job, with secrets masked (see `live`)
 //!   programs/    the minion programs that masters have sent (see `saltern_states::upgrade`)
+//!   undo/        the undo journal, and the unconfirmed run (see `saltern_states::undo`)
 //!   statistics/  the rows of statistics that wait for a master (see `statistics`)
 //!   reserve/     space reserved so that jobs can run on a full disk (see `reserve`)
 //! ```
@@ -264,19 +265,26 @@ impl MinionDataDir {
     ///
     /// Fails if the key file cannot be read or written, or does not have 32 bytes.
     pub fn identity(&self, entropy: &dyn Entropy) -> Result<Identity, DataDirError> {
-        let path = self.root.join("minion.key");
-        if let Some(bytes) = self.read(&path, 32)? {
-            let seed: [u8; 32] =
-                bytes.as_slice().try_into().map_err(|_| DataDirError::Damaged {
-                    path: path.clone(),
-                    cause: format!("the key is not 32 bytes long (length: {})", bytes.len()),
-                })?;
-            return Ok(Identity::from_seed(seed));
+        if let Some(identity) = self.stored_identity()? {
+            return Ok(identity);
         }
 
         let seed = draw::<32>(entropy);
-        self.write(&path, &seed)?;
+        self.write(&self.root.join("minion.key"), &seed)?;
         Ok(Identity::from_seed(seed))
+    }
+
+    /// Returns the minion's identity key, or `None` if it has none.
+    ///
+    /// Fails if the key file cannot be read, or does not have 32 bytes.
+    pub fn stored_identity(&self) -> Result<Option<Identity>, DataDirError> {
+        let path = self.root.join("minion.key");
+        let Some(bytes) = self.read(&path, 32)? else { return Ok(None) };
+        let seed: [u8; 32] = bytes.as_slice().try_into().map_err(|_| DataDirError::Damaged {
+            path,
+            cause: format!("the key is not 32 bytes long (length: {})", bytes.len()),
+        })?;
+        Ok(Some(Identity::from_seed(seed)))
     }
 
     /// Returns the minion's incarnation, the number that identifies this installation of the

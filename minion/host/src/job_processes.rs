@@ -32,12 +32,7 @@ pub const JOB_VARIABLE: &str = "SALTERN_JOB";
 ///
 /// Fails if the processes cannot be listed.
 pub fn kill_job_processes(jid: JobId, supervisor: u32) -> io::Result<usize> {
-    let members = session_members(i64::from(supervisor))?;
-    let env_entry = format!("{JOB_VARIABLE}={jid}");
-    if !members.iter().any(|pid| has_env_entry(*pid, &env_entry)) {
-        return Ok(0);
-    }
-
+    let members = job_members(jid, supervisor)?;
     for pid in &members {
         // The process may have exited since it was listed.
         let _ = kill_process(*pid, Signal::KILL);
@@ -96,6 +91,15 @@ pub fn kill_in_own_session(mark: &str) -> String {
     )
 }
 
+/// Returns whether one of `programs` is among the processes that [`kill_job_processes`] would kill.
+pub fn job_runs(jid: JobId, supervisor: u32, programs: &[&str]) -> bool {
+    let members = job_members(jid, supervisor).unwrap_or_default();
+    members.iter().any(|pid| {
+        let name = std::fs::read_to_string(format!("/proc/{}/comm", pid.as_raw_nonzero()));
+        name.is_ok_and(|name| programs.contains(&name.trim()))
+    })
+}
+
 /// Returns the children of this process, including those that have exited and are not reaped yet.
 ///
 /// Fails if the processes cannot be listed.
@@ -105,6 +109,14 @@ pub fn own_children() -> io::Result<Vec<Pid>> {
     let stats = processes.filter_map(|process| process.and_then(|process| process.stat()).ok());
     let children = stats.filter(|stat| stat.ppid == own_pid);
     Ok(children.filter_map(|stat| Pid::from_raw(stat.pid)).collect())
+}
+
+/// Returns the live processes of the Unix session `supervisor`, if that belongs to the job `jid`.
+fn job_members(jid: JobId, supervisor: u32) -> io::Result<Vec<Pid>> {
+    let members = session_members(i64::from(supervisor))?;
+    let env_entry = format!("{JOB_VARIABLE}={jid}");
+    let is_of_job = members.iter().any(|pid| has_env_entry(*pid, &env_entry));
+    Ok(if is_of_job { members } else { Vec::new() })
 }
 
 /// Returns the live processes of a Unix session.

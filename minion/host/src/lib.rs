@@ -27,6 +27,7 @@ pub mod python;
 mod reference;
 pub mod source;
 pub mod state;
+pub mod undo;
 
 pub use call::{Context, FunctionError, FunctionOutput, FunctionResult, UsageError};
 pub use function::{Body, Function};

@@ -14,6 +14,7 @@
 //! directory, the apply phase fails and the check does not.
 
 use crate::host::{Host, HostMut};
+use crate::undo::Intent;
 use crate::{Args, FunctionError, UsageError, flags};
 use saltern_wire::catalog::{Parameter, usage};
 use saltern_wire::{Map, StateResult, Value};
@@ -257,7 +258,7 @@ impl CheckOutcome {
         match self {
             Self::InSync(comment) => Ok(StateResult::unchanged(comment)),
             Self::NeedsChange(change) | Self::MayChange(change) => {
-                host.change(|| (change.apply)(host))
+                host.change_as(Intent::Apply, || (change.apply)(host))
             }
         }
     }

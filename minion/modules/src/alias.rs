@@ -3,6 +3,7 @@
 //! **Invariant.** If `newaliases` did not succeed after a change, the next run calls it again.
 
 use crate::pending_step::PendingStep;
+use crate::reversal;
 use crate::validate::{checked_line, join_lines};
 use crate::{
     Args, ArgumentError, CheckOutcome, CheckResult, Function, FunctionError, FunctionResult, Host,
@@ -184,7 +185,9 @@ fn in_sync_or_rebuild(host: &Host, comment: String) -> CheckResult {
 
 /// Rebuilds the mail server's alias database, and removes the marker that it is outdated.
 fn rebuild(host: &HostMut) -> Result<(), FunctionError> {
-    host.execute(&host.tool("newaliases"))?;
+    let newaliases = host.tool("newaliases");
+    let again = reversal::reload(reversal::program("mail aliases", &newaliases));
+    host.reversibly(&[again], || host.execute(&newaliases))?;
     pending_rebuild().clear(host)
 }
 

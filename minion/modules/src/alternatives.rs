@@ -2,6 +2,7 @@
 //! `editor` points to. Debian's and Red Hat's `update-alternatives` accept the same commands.
 
 use crate::file::absolute_path_arg;
+use crate::reversal::{self, Reversal};
 use crate::{
     Access, Args, ArgumentError, CheckOutcome, CheckResult, Function, FunctionError,
     FunctionResult, Host, HostMut, Program, StateFunction, parameters,
@@ -64,6 +65,12 @@ impl AlternativesGroup {
             .any(|line| line.strip_prefix(path).is_some_and(|rest| rest.starts_with(" - ")))
     }
 
+    /// Returns whether the name follows the alternative with the highest priority.
+    fn is_auto(&self) -> bool {
+        let status = self.display_output.lines().next().unwrap_or_default();
+        status.ends_with(" auto mode") || status.ends_with(" is auto.")
+    }
+
     /// Returns the check result for a generic name that has no alternatives: a missing
     /// prerequisite, which an earlier state could still provide.
     fn missing(&self) -> CheckResult {
@@ -102,11 +109,42 @@ fn command(host: &Host, args: &Args, action: &str) -> Result<Program, ArgumentEr
 }
 
 fn run(host: &HostMut, args: &Args, action: &str) -> FunctionResult {
-    Ok(json!(host.run(&command(host, args, action)?)?.checked()?).into())
+    let program = command(host, args, action)?;
+    let reversals = || Some(vec![reverse(host, args, action)?]);
+    let output = reversal::announce(host, reversals, || host.run(&program))?;
+    Ok(json!(output.checked()?).into())
+}
+
+/// Returns the call that reverses `action`, or `None` if there is none.
+fn reverse(host: &Host, args: &Args, action: &str) -> Option<Reversal> {
+    let group = AlternativesGroup::read(host, args).ok()?;
+    let name = &group.name;
+    let (function, arguments) = match action {
+        "install" if !group.has(&args.required_text("path").ok()?) => {
+            ("alternatives.remove", reversal::inherit(args, "name path"))
+        }
+        "auto" | "set" if group.is_auto() => ("alternatives.auto", json!({"name": name})),
+        "auto" | "set" => {
+            ("alternatives.set", json!({"name": name, "path": current_target(host, name)?}))
+        }
+        _ => return None,
+    };
+    Some(reversal::function(&format!("alternatives for {name}"), function, &arguments))
+}
+
+/// Validates `args`, and returns the apply phase of a state that performs `action`.
+fn prepare(
+    host: &Host,
+    args: &Args,
+    action: &'static str,
+) -> Result<impl FnOnce(&HostMut) -> Result<(), FunctionError> + use<>, ArgumentError> {
+    command(host, args, action)?;
+    let args = args.clone();
+    Ok(move |host: &HostMut| run(host, &args, action).map(drop))
 }
 
 fn install(host: &Host, args: &Args) -> CheckResult {
-    let program = command(host, args, "install")?;
+    let apply = prepare(host, args, "install")?;
     let group = AlternativesGroup::read(host, args)?;
     let path = absolute_path_arg(host, args, "path")?;
     let subject = format!("Alternative {path} for {}", group.name);
@@ -120,11 +158,11 @@ fn install(host: &Host, args: &Args) -> CheckResult {
         "path": path,
         "priority": args.get("priority"),
     });
-    CheckOutcome::known_change(&subject, "registered", changes, move |host| host.execute(&program))
+    CheckOutcome::known_change(&subject, "registered", changes, apply)
 }
 
 fn remove(host: &Host, args: &Args) -> CheckResult {
-    let program = command(host, args, "remove")?;
+    let apply = prepare(host, args, "remove")?;
     let group = AlternativesGroup::read(host, args)?;
     let path = absolute_path_arg(host, args, "path")?;
     let subject = format!("Alternative {path} for {}", group.name);
@@ -133,13 +171,11 @@ fn remove(host: &Host, args: &Args) -> CheckResult {
     if !group.has(&path) && current_target(host, &group.name).as_ref() != Some(&path) {
         return CheckOutcome::in_sync(format!("{subject} is not registered"));
     }
-    CheckOutcome::known_change(&subject, "removed", json!({"removed": path}), move |host| {
-        host.execute(&program)
-    })
+    CheckOutcome::known_change(&subject, "removed", json!({"removed": path}), apply)
 }
 
 fn set(host: &Host, args: &Args) -> CheckResult {
-    let program = command(host, args, "set")?;
+    let apply = prepare(host, args, "set")?;
     let name = name(args)?;
     let path = absolute_path_arg(host, args, "path")?;
     if current_target(host, &name).as_ref() == Some(&path) {
@@ -147,23 +183,18 @@ fn set(host: &Host, args: &Args) -> CheckResult {
     }
 
     let subject = format!("Alternative {path} for {name}");
-    CheckOutcome::known_change(&subject, "chosen", json!({"path": path}), move |host| {
-        host.execute(&program)
-    })
+    CheckOutcome::known_change(&subject, "chosen", json!({"path": path}), apply)
 }
 
 fn auto(host: &Host, args: &Args) -> CheckResult {
-    let program = command(host, args, "auto")?;
+    let apply = prepare(host, args, "auto")?;
     let group = AlternativesGroup::read(host, args)?;
-    let Some(status) = group.display_output.lines().next() else { return group.missing() };
-    if status.ends_with(" auto mode") || status.ends_with(" is auto.") {
+    if group.display_output.is_empty() {
+        return group.missing();
+    }
+    if group.is_auto() {
         return CheckOutcome::in_sync(format!("{} already in auto mode", group.name));
     }
 
-    CheckOutcome::known_change(
-        &group.name,
-        "put in auto mode",
-        json!({"mode": "auto"}),
-        move |host| host.execute(&program),
-    )
+    CheckOutcome::known_change(&group.name, "put in auto mode", json!({"mode": "auto"}), apply)
 }

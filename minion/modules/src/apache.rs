@@ -4,6 +4,7 @@
 //! links, and leaves changes to `a2enmod` and its siblings, which know the dependencies.
 
 use crate::host::cannot;
+use crate::reversal;
 use crate::{
     Args, CheckOutcome, CheckResult, Function, FunctionError, FunctionOutput, FunctionResult, Host,
     HostMut, Limit, Program, StateFunction, parameters,
@@ -123,7 +124,12 @@ impl Kind {
         }
 
         let subject = format!("Apache {} {name}", self.noun);
-        CheckOutcome::known_change(&subject, verb, changes, move |host| host.execute(&tool))
+        let opposite = if enables { "disabled" } else { "enabled" };
+        let function = format!("apache_{}.{opposite}", self.noun);
+        let restore = reversal::state(&subject, &function, &json!({"name": name}));
+        CheckOutcome::known_change(&subject, verb, changes, move |host| {
+            host.reversibly(&[restore], || host.execute(&tool))
+        })
     }
 
     /// Runs the function `a2en…` if `enables` is set, and otherwise `a2dis…`.

@@ -2,8 +2,10 @@
 //!
 //! **Invariant.** A module is only listed for the next boot after the kernel has loaded it.
 
+use crate::reversal;
 use crate::validate::{checked_word, join_lines};
 use crate::{Args, CheckOutcome, CheckResult, FunctionError, Host, StateFunction, parameters};
+use serde_json::json;
 use std::path::Path;
 
 pub(crate) const STATES: &[StateFunction] = &[
@@ -50,7 +52,11 @@ fn check_modules(host: &Host, args: &Args, present: bool) -> CheckResult {
         }
 
         if is_loaded != present {
-            programs.push(host.tool(if present { "modprobe" } else { "rmmod" }).arg(&name));
+            let (tool, opposite) =
+                if present { ("modprobe", "kmod.absent") } else { ("rmmod", "kmod.present") };
+            let subject = format!("kernel module {name}");
+            let restore = reversal::state(&subject, opposite, &json!({"name": name}));
+            programs.push((host.tool(tool).arg(&name), restore));
         }
 
         if needs_edit || is_loaded != present {
@@ -72,7 +78,9 @@ fn check_modules(host: &Host, args: &Args, present: bool) -> CheckResult {
         verb,
         changes,
         move |host| {
-            programs.iter().try_for_each(|program| host.execute(program))?;
+            for (program, restore) in programs {
+                host.reversibly(&[restore], || host.execute(&program))?;
+            }
             if new_config != old_config {
                 host.create_dirs(config_path.with_file_name(""))?;
                 host.write(config_path, new_config, 0o644)?;

@@ -412,7 +412,9 @@ impl KeyFile {
         host.create_dirs_with(dir, Permissions::mode(0o700).or(self.owner))?;
         host.replace(&self.path, &mut content, Permissions::mode(0o600).or(self.owner))?;
         if host.has_tool("restorecon") {
-            host.run(&host.tool("restorecon").args([dir, &self.path].map(Path::to_string_lossy)))?;
+            let label = host.tool("restorecon").args([dir, &self.path].map(Path::to_string_lossy));
+            let run = || host.reversibly(&[], || host.run(&label));
+            host.change_attributes_at("label", dir, |_| Ok(run()))??;
         }
 
         Ok(())

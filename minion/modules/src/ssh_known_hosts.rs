@@ -6,6 +6,7 @@
 //! link.
 
 use crate::host::{Permissions, cannot};
+use crate::reversal;
 use crate::source::{Algorithm, Checksum};
 use crate::validate::join_lines;
 use crate::{
@@ -264,7 +265,11 @@ impl KnownHosts {
                 host.path(path),
                 Access::ByName,
             );
-            return host.execute(&replace.runas(self.user.clone()).stdin(text));
+            let run = || host.execute(&replace.runas(self.user.clone()).stdin(text));
+
+            // The user may follow a link that the minion may not, and so cannot journal.
+            let Ok(file) = host.follow(path) else { return run() };
+            return reversal::editing(host, &[file], run);
         }
 
         if let Some(dir) = path.parent() {

@@ -6,6 +6,7 @@
 //! **Caveat.** As in Salt, the file is written first. It therefore retains a value that the running
 //! kernel rejects, as happens while an image is being built.
 
+use crate::reversal;
 use crate::validate::{checked_line, join_lines};
 use crate::{
     Args, ArgumentError, CheckOutcome, CheckResult, Function, FunctionError, FunctionResult, Host,
@@ -76,7 +77,15 @@ impl Setting {
 
     fn assign(&self, host: &HostMut) -> Result<(), FunctionError> {
         host.metadata(&self.path)?.ok_or_else(|| self.unknown())?;
-        host.write(&self.path, format!("{}\n", self.value), 0o644)
+
+        let reversals = || {
+            let former = self.current(host).ok()?.replace('\t', " ");
+            let arguments = json!({"name": self.name, "value": former});
+            let subject = format!("sysctl {}", self.name);
+            Some(vec![reversal::function(&subject, "sysctl.assign", &arguments)])
+        };
+        let line = format!("{}\n", self.value);
+        reversal::announce(host, reversals, || host.write(&self.path, line, 0o644))
     }
 
     fn unknown(&self) -> FunctionError {

@@ -1,6 +1,7 @@
 //! The `system.*` functions, which shut down or reboot the host, manage its name and description,
 //! and report its time. Setting the clock is left to NTP.
 
+use crate::reversal;
 use crate::timezone::{format_time, now};
 use crate::validate::join_lines;
 use crate::{
@@ -125,7 +126,8 @@ fn set_description(host: &HostMut, args: &Args) -> FunctionResult {
 fn set_name(host: &HostMut, args: &Args) -> FunctionResult {
     let name = args.word("hostname", ".-")?;
     let old_name = crate::grains::hostname();
-    host.run(&host.tool("hostname").arg(&name))?.checked()?;
+    let restore = reversal::program("host name", &host.tool("hostname").arg(&old_name));
+    host.reversibly(&[restore], || host.execute(&host.tool("hostname").arg(&name)))?;
 
     // The new name has to resolve as the old one did. `localhost` keeps its own entry.
     let rename = |line: &str| {

@@ -5,6 +5,7 @@
 //! the kernel, which can move the clock.
 
 use crate::host::cannot;
+use crate::reversal;
 use crate::validate::join_lines;
 use crate::{
     Args, ArgumentError, CheckOutcome, CheckResult, Function, FunctionError, FunctionResult, Host,
@@ -144,10 +145,13 @@ fn is_clock_local(host: &Host) -> Result<bool, FunctionError> {
 /// otherwise in the third line of `/etc/adjtime`.
 fn set_clock_local(host: &HostMut, local: bool) -> Result<(), FunctionError> {
     if host.has_systemd() {
-        return host
-            .run(&host.tool("timedatectl set-local-rtc").arg(local.to_string()))?
-            .checked()
-            .map(drop);
+        let reversals = || {
+            let clock = if is_clock_local(host).ok()? { "localtime" } else { "UTC" };
+            let arguments = json!({"clock": clock});
+            Some(vec![reversal::function("hardware clock", "timezone.set_hwclock", &arguments)])
+        };
+        let timedatectl = host.tool("timedatectl set-local-rtc").arg(local.to_string());
+        return reversal::announce(host, reversals, || host.execute(&timedatectl));
     }
 
     let old = host.read_config(ADJTIME)?;

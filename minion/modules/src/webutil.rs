@@ -11,6 +11,7 @@ use crate::args::check_options;
 use crate::file::absolute_path_arg;
 use crate::host::cannot;
 use crate::paths::ResolvedPath;
+use crate::reversal;
 use crate::{
     Access, Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program,
     StateFunction, parameters,
@@ -67,14 +68,18 @@ impl HtpasswdUser {
     fn edit(&self, host: &HostMut, switches: &str, input: &str) -> Result<(), FunctionError> {
         let run = |file: &Path| host.execute(&self.htpasswd(host, switches, file).stdin(input));
         if self.runas.is_some() {
-            return run(&host.path(&self.file));
+            let run_in_place = || run(&host.path(&self.file));
+
+            // The user's link must not choose which file an undo restores.
+            let Ok(file) = host.follow(&self.file) else { return run_in_place() };
+            return reversal::editing(host, &[file], run_in_place);
         }
 
         let copy =
             tempfile::NamedTempFile::new().map_err(cannot("write to", std::env::temp_dir()))?;
         std::fs::write(&copy, host.read(&self.file)?.unwrap_or_default())
             .map_err(cannot("write", copy.path()))?;
-        run(copy.path())?;
+        host.reversibly(&[], || run(copy.path()))?;
         let edited = std::fs::read(&copy).map_err(cannot("read", copy.path()))?;
         if !host.is_file(&self.file) {
             return host.write(&self.file, edited, 0o666 & !host.umask());

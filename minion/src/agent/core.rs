@@ -764,6 +764,7 @@ impl AgentCore {
             self.report_problems();
             let is_running = |jid: JobId| self.running.contains_key(&jid);
             self.executor.prune_output(&is_running, self.io.clock.as_ref());
+            self.executor.maintain_undo(&is_running, self.io.clock.as_ref());
         }
 
         // Journal and delete the outcomes that the masters have committed.

@@ -251,6 +251,9 @@ impl AgentCore {
             // The master sent this keepalive before it learned that the minion has reached the
             // fan-out.
             ToMinion::Keepalive(_) => ConnectionAction::Stay,
+            ToMinion::Probed(_) => ConnectionAction::Leave(
+                "protocol error: the master answered a probe that was not sent".into(),
+            ),
         }
     }
 

@@ -93,8 +93,13 @@ impl AgentCore {
         match self.executor.is_running(jid) {
             Ok(true) => {}
             Ok(false) if self.collect_outcome(jid) => {}
-            Ok(false) if self.continue_after_reboot(jid) => {}
-            Ok(false) => self.interrupt(jid),
+            Ok(false) => {
+                // The outcome of a guarded run has to say whether the run was undone.
+                let awaits_verdict = self.executor.ensure_guard(jid);
+                if !self.continue_after_reboot(jid) && !awaits_verdict {
+                    self.interrupt(jid);
+                }
+            }
             Err(error) => self.log_refusal(
                 "jobs_unreadable",
                 &format!("cannot check whether job {jid} is still running: {error}; retrying"),
@@ -110,6 +115,7 @@ impl AgentCore {
         match self.outbox.discover(jid) {
             Ok(false) => false,
             Ok(true) => {
+                self.executor.ensure_guard(jid);
                 self.queue_outcome(jid);
                 true
             }

@@ -505,6 +505,7 @@ impl AgentLoop {
                 | ToMinion::Labels(_)
                 | ToMinion::OtherAgent { .. }
                 | ToMinion::Receiving
+                | ToMinion::Probed(_)
                 | ToMinion::Bye { .. }
                 | ToMinion::Move { .. }) => self.core.handle_message(connection, message, now),
                 ToMinion::Credit { bytes } if takeover_reason.is_some() => {

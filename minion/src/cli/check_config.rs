@@ -19,6 +19,15 @@ use std::sync::Arc;
 
 /// Checks the configuration and the data directory. Fails with one line for each problem.
 pub(super) fn run(settings: SettingsArgs) -> Result<ExitCode, MinionCliError> {
+    let config = check(settings)?;
+    stdio::print_line(format!("The configuration of minion {} is valid.", config.id))
+        .map_err(MinionCliError::other)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the configuration with which the minion would start, with its id resolved. An uploaded
+/// program takes over the process instead, if there is one. Fails with one line for each problem.
+pub(super) fn check(settings: SettingsArgs) -> Result<Config, MinionCliError> {
     let (configured, flags) = settings.read();
 
     // A key with an invalid value is left out of the configuration, but is not missing.
@@ -53,9 +62,7 @@ pub(super) fn run(settings: SettingsArgs) -> Result<ExitCode, MinionCliError> {
         return Err(MinionCliError::config(problems.join("\n")));
     }
 
-    stdio::print_line(format!("The configuration of minion {id} is valid."))
-        .map_err(MinionCliError::other)?;
-    Ok(ExitCode::SUCCESS)
+    Ok(Config { id, ..config })
 }
 
 /// Returns the reasons why the minion could not use its data directory.

@@ -4,6 +4,7 @@
 
 mod call;
 mod check_config;
+mod guard;
 mod import;
 mod render_pillar;
 mod salt_call;
@@ -22,6 +23,7 @@ use crate::grains;
 use crate::modules::Reference;
 use crate::supervisor::{SupervisedExecutor, supervise};
 use clap::{Args, Parser, Subcommand};
+use saltern_config_loader::Schema;
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_states::upgrade::Attempt;
 use saltern_system::clock::{SystemClock, SystemEntropy};
@@ -163,6 +165,22 @@ enum Command {
         /// The minion's data directory
         #[arg(long)]
         data_dir: PathBuf,
+        /// Whether the minion reaches its masters only through an SSH login
+        #[arg(long)]
+        attached: bool,
+    },
+    /// Confirm or undo a guarded state run whose process has died (used internally by the minion)
+    #[command(hide = true)]
+    Guard {
+        /// The minion's data directory
+        #[arg(long)]
+        data_dir: PathBuf,
+    },
+    /// Check that the minion could start and reach a master (used internally by guarded runs)
+    #[command(hide = true)]
+    Probe {
+        #[command(flatten)]
+        settings: SettingsArgs,
     },
 }
 
@@ -205,6 +223,15 @@ impl SettingsArgs {
     fn load_or_hand_over(self) -> Result<Config, MinionCliError> {
         let (configured, flags) = self.read();
         build_config_or_hand_over(configured, flags)
+    }
+
+    /// Returns the absolute path of the main configuration file, which need not exist.
+    fn main_file(&self) -> PathBuf {
+        let path = match &self.config_dir {
+            Some(dir) => dir.join("minion.yaml"),
+            None => self.config.clone().unwrap_or_else(|| MinionKeys::DEFAULT_FILE.into()),
+        };
+        std::path::absolute(&path).unwrap_or(path)
     }
 
     /// Reads the configuration files. Also returns the keys that these flags set.
@@ -320,6 +347,7 @@ pub fn main(arguments: impl Iterator<Item = OsString>, reference: Reference) -> 
 
     let result = match cli.command.unwrap_or(Command::Run { settings: cli.settings }) {
         Command::Run { settings } => {
+            guard::prepare_start(&settings);
             settings.load_or_hand_over().and_then(|config| run(Config { reference, ..config }))
         }
         Command::Call(arguments) => call::run(arguments, reference),
@@ -334,7 +362,9 @@ pub fn main(arguments: impl Iterator<Item = OsString>, reference: Reference) -> 
         Command::Uninstall { id } => stdio::unattended::uninstall(&id),
         Command::Adopt { step } => stdio::adopt::run(step),
         Command::RenderPillar => render_pillar::run(reference),
-        Command::Supervise { data_dir } => run_supervisor(data_dir, reference),
+        Command::Supervise { data_dir, attached } => run_supervisor(data_dir, reference, attached),
+        Command::Guard { data_dir } => guard::run(&data_dir, reference),
+        Command::Probe { settings } => guard::probe(&settings),
     };
 
     result.unwrap_or_else(|failure| failure.report("saltern-minion"))
@@ -512,15 +542,7 @@ async fn run_agent(
     upgrades: &mut Upgrades,
     stop_signals: &mut StopSignals,
 ) -> Result<Option<Attempt>, MinionCliError> {
-    let limits = ConnectionLimits {
-        congestion: config.tcp_congestion.clone(),
-        ..ConnectionLimits::default()
-    };
-
-    let mut transport = ZmqTransport::new(limits).map_err(MinionCliError::other)?;
-    if config.transport == TransportKind::Quic {
-        transport.prefer_quic();
-    }
+    let transport = build_transport(&config)?;
 
     for name in saltern_states::policy::unknown_disabled_names(&config.states.salt) {
         tracing::warn!(
@@ -534,7 +556,8 @@ async fn run_agent(
     let id = config.id.clone();
     let masters = config.masters.clone();
     let data_dir = config.data_dir.clone();
-    let agent = start_agent(config, Arc::new(transport))?;
+    let is_attached = false;
+    let agent = start_agent(config, transport, is_attached)?;
     tracing::info!(
         %id,
         fingerprint = %agent.status().fingerprint,
@@ -548,10 +571,15 @@ async fn run_agent(
 
     // Until the agent has to stop, relay local calls to the masters and feed the watchdog.
     let relay = upgrades.relay(agent.relay());
+    let mut is_outdated = false;
     let attempt = tokio::select! {
         () = stop_signals.next() => None,
         attempt = upgrades.next(&agent) => Some(attempt),
         () = saltern_states::masters::serve(&data_dir, relay) => None,
+        () = guard::restart_requested(&data_dir) => {
+            is_outdated = true;
+            None
+        }
         never = watchdog::feed(&agent) => match never {},
         // A process without its loop would look alive and take no job; exit, so that the service
         // manager restarts it.
@@ -564,6 +592,13 @@ async fn run_agent(
         }
     };
 
+    if is_outdated {
+        tracing::info!("restarting, because an undo has restored the configuration");
+        agent.stop().await;
+        let error = upgrade::start_again();
+        return Err(MinionCliError::other(format!("cannot restart the minion: {error}")));
+    }
+
     // The service keeps running during an upgrade. Outside systemd this does nothing.
     if attempt.is_none() {
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
@@ -572,22 +607,43 @@ async fn run_agent(
     Ok(attempt)
 }
 
-/// Starts an agent that reaches its masters through `transport`, and runs each job in a supervisor
-/// process. Fails if the data directory cannot be opened.
-fn start_agent(
-    config: Config,
-    transport: Arc<dyn Transport>,
-) -> Result<AgentHandle, MinionCliError> {
-    let io = Io {
+/// Creates the transport with which the minion dials its masters.
+fn build_transport(config: &Config) -> Result<Arc<dyn Transport>, MinionCliError> {
+    let limits = ConnectionLimits {
+        congestion: config.tcp_congestion.clone(),
+        ..ConnectionLimits::default()
+    };
+
+    let mut transport = ZmqTransport::new(limits).map_err(MinionCliError::other)?;
+    if config.transport == TransportKind::Quic {
+        transport.prefer_quic();
+    }
+    Ok(Arc::new(transport))
+}
+
+/// Combines `transport` with the host's clock, entropy and disk.
+fn system_io(config: &Config, transport: Arc<dyn Transport>) -> Io {
+    Io {
         transport,
         clock: Arc::new(SystemClock::new()),
         entropy: Arc::new(SystemEntropy),
         disk: Arc::new(Reserve::of(&config.data_dir)),
-    };
+    }
+}
 
+/// Starts an agent that reaches its masters through `transport`, and runs each job in a supervisor
+/// process. `is_attached` tells whether that transport is an SSH login.
+///
+/// Fails if the data directory cannot be opened.
+fn start_agent(
+    config: Config,
+    transport: Arc<dyn Transport>,
+    is_attached: bool,
+) -> Result<AgentHandle, MinionCliError> {
+    let io = system_io(&config, transport);
     let dir =
         MinionDataDir::open(io.disk.clone(), &config.data_dir).map_err(MinionCliError::config)?;
-    let executor = Arc::new(SupervisedExecutor::new("/proc/self/exe", dir));
+    let executor = Arc::new(SupervisedExecutor::new("/proc/self/exe", dir).attached(is_attached));
     Agent::start(config, io, executor).map_err(MinionCliError::config)
 }
 
@@ -607,10 +663,14 @@ fn print_fingerprint(config: &Config) -> Result<ExitCode, MinionCliError> {
 
 /// Runs one job, which is read from standard input, and stores its outcome. The agent starts one
 /// such process (a supervisor) per job. `root` is the minion's data directory.
-fn run_supervisor(root: PathBuf, reference: Reference) -> Result<ExitCode, MinionCliError> {
+fn run_supervisor(
+    root: PathBuf,
+    reference: Reference,
+    is_attached: bool,
+) -> Result<ExitCode, MinionCliError> {
     let dir = MinionDataDir::at(Arc::new(Reserve::of(&root)), root);
     let clock = Arc::new(SystemClock::new());
-    run_once(supervise(dir, clock, reference))?.map_err(MinionCliError::other)?;
+    run_once(supervise(dir, clock, reference, is_attached))?.map_err(MinionCliError::other)?;
     Ok(ExitCode::SUCCESS)
 }
 

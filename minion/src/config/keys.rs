@@ -354,6 +354,12 @@ saltern_config_loader::keys! {
             #[key(Integer, default = "0")]
             state_time_limit_seconds: u64,
 
+            /// The period that guards the state runs of schedules, rules and `startup_states`,
+            /// from 10 to 3600. The host undoes such a run if it cannot make a new connection to a
+            /// master for this long. A minion without masters refuses this key.
+            #[key(Integer, unset = "These runs are not guarded.", example = "60")]
+            state_confirm_within_seconds: u64,
+
             /// Whether every state run is a dry run, unless it is called with `test=False`. Plans,
             /// `saltern apply --queue` and `startup_states` then apply nothing, and fail.
             #[key(Boolean, default = "false")]

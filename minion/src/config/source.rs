@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 const DIR_DEFAULT: &str = "/etc/saltern";
 
 /// The files of which any one marks a configuration in Salt's format.
-const SALT_FILES: [&str; 3] = ["minion", "grains", "minion_id"];
+pub(crate) const SALT_FILES: [&str; 3] = ["minion", "grains", "minion_id"];
 
 /// The keys that some configuration files set.
 #[derive(Debug, Default)]

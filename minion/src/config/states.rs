@@ -88,6 +88,7 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
         ("failhard", json!(keys.failhard)),
         ("test", json!(keys.test)),
         ("state_time_limit_seconds", json!(keys.state_time_limit_seconds)),
+        ("state_confirm_within_seconds", json!(keys.state_confirm_within_seconds)),
         ("state_aggregate", json!(keys.state_aggregate)),
         ("state_events", json!(keys.state_events)),
         ("salt_compatibility", json!(keys.salt_compatibility)),

@@ -13,6 +13,7 @@
 //!   policy     decides which calls go to stock Salt, and which a read-only (shadow) minion allows
 //!   secrets    remembers the secrets that this minion was given, so that results can mask them
 //!   settings   the configuration of all this, as plain values
+//!   undo       keeps the undo journal, and restores a host from it
 //!   upgrade    keeps the minion programs that the masters have distributed
 //! ```
 //!
@@ -30,14 +31,15 @@ pub mod policy;
 mod run;
 mod secrets;
 mod settings;
+pub mod undo;
 pub mod upgrade;
 
 pub use mine::MineQuery;
-pub use run::PendingReboot;
 pub use run::{
     AssessmentRequest, Engine, RunLocation, STACK_BYTES, arguments_for, assess, progress, run,
     testing, with_partial_results,
 };
+pub use run::{PendingReboot, recover};
 pub use run::{PillarAccess, read_vault_for_host, render_pillar_of_host};
 pub use run::{SaltBeaconCheck, SaltBeaconError, SaltBeacons, is_state_run_in_progress};
 pub use run::{SealedArgumentsError, fill_sealed_arguments, sealed_arguments_request};

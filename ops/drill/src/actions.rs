@@ -6,6 +6,7 @@
 
 use crate::clients::{REQUEST_TIMEOUT, with_request_timeout};
 use crate::guard::AbortReason;
+use crate::lock_out;
 use crate::note::{JobKind, Note};
 use crate::plan::{Step, VoterFloor};
 use crate::probe::{self, ProbeContext};
@@ -55,8 +56,8 @@ pub struct StepExecutor {
     pub floor: VoterFloor,
     /// The cluster-wide changes that still have to be undone.
     pub pending_undos: PendingUndos,
-    /// The minion whose key the drill may revoke, if the operator named one.
-    pub revocable_minion: Option<String>,
+    /// The minion that the drill may revoke or lock out, if the operator named one.
+    pub sacrificed_minion: Option<String>,
     /// The names of all masters.
     pub masters: Vec<String>,
     /// The minions that run the drill's test jobs and its workloads, sorted by id.
@@ -118,6 +119,7 @@ impl StepExecutor {
             ActionKind::Drain => self.drain(step, duration).await,
             ActionKind::RotateSecret => self.rotate_secrets(step).await,
             ActionKind::Revoke => self.revoke(step, duration).await,
+            ActionKind::LockOut => self.lock_out(step, duration).await,
             ActionKind::Restore => {
                 let note = restore::verify_backup(&self.context).await.map_err(step_error)?;
                 self.context.record(note).await;
@@ -468,11 +470,25 @@ impl StepExecutor {
         Ok(())
     }
 
+    /// Locks out the minion that the operator named with `--sacrifice`, in a run that is guarded
+    /// for `period`, and records whether its host recovers.
+    async fn lock_out(&self, step: &Step, period: Duration) -> Result<(), ClientError> {
+        let Some(minion) = &self.sacrificed_minion else {
+            return Err(step_error("no minion was chosen; pass --sacrifice MINION".into()));
+        };
+
+        let from_ms = self.context.elapsed_ms();
+        let note = lock_out::rehearse(&self.context, minion, period).await.map_err(step_error)?;
+        self.context.record(note).await;
+        self.record_completed_step(from_ms, step, Vec::new()).await;
+        Ok(())
+    }
+
     /// Rejects the key of the minion that the operator named with `--sacrifice`, and accepts it
     /// again after `duration`. In between, records whether any master still serves that minion or
     /// runs jobs on it.
     async fn revoke(&self, step: &Step, duration: Duration) -> Result<(), ClientError> {
-        let Some(minion) = self.revocable_minion.clone() else {
+        let Some(minion) = self.sacrificed_minion.clone() else {
             // The operator did not pass `--sacrifice`.
             return Err(step_error(
                 "the scenario revokes a minion's key, but no minion was chosen; pass --sacrifice \

@@ -27,6 +27,7 @@ pub mod clients;
 pub mod guard;
 mod health;
 pub mod judge;
+pub mod lock_out;
 pub mod markup;
 pub mod note;
 pub mod plan;

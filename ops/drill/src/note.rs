@@ -285,6 +285,18 @@ pub enum Note {
         /// The work that it had to do, or the reason why it cannot be checked.
         outcome: Result<WorkloadOutcome, String>,
     },
+    /// The end of a guarded run that blocked a host's new connections to the masters.
+    LockedOut {
+        /// The time at which the run returned, or at which the drill stopped waiting for it.
+        at_ms: u64,
+        /// The minion whose host was locked out.
+        minion: String,
+        /// The time from submitting the run until the host reported its undo, in milliseconds.
+        /// `None` if the host reported no undo.
+        undone_ms: Option<u64>,
+        /// The descriptions of everything that falls short of a full recovery.
+        problems: Vec<String>,
+    },
     /// The result of restoring a backup into a scratch cluster and comparing it with the real one.
     Restored {
         /// The time at which the comparison finished.

@@ -74,8 +74,8 @@ pub struct DrillRunner {
     pub floor: VoterFloor,
     /// The canaries: the minions that receive test jobs during the drill.
     pub canaries: Vec<String>,
-    /// The minion whose key the drill may revoke, if the operator named one.
-    pub revocable_minion: Option<String>,
+    /// The minion that the drill may revoke or lock out, if the operator named one.
+    pub sacrificed_minion: Option<String>,
     /// The number of minions that were connected before the drill. At least as many must be
     /// connected at its end.
     pub minions: u64,
@@ -169,7 +169,7 @@ impl DrillRunner {
             downed: downed.clone(),
             floor: self.floor.clone(),
             pending_undos: pending_undos.clone(),
-            revocable_minion: self.revocable_minion.clone(),
+            sacrificed_minion: self.sacrificed_minion.clone(),
             masters: self.clients.names(),
             canaries: self.canaries.clone(),
             failure: Mutex::default(),
@@ -417,6 +417,7 @@ impl NoteRecorder<'_> {
             | Note::JobRecord { .. }
             | Note::Ran { .. }
             | Note::Workload { .. }
+            | Note::LockedOut { .. }
             | Note::Restored { .. } => {}
         }
 

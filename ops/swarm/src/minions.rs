@@ -6,7 +6,7 @@ use crate::executor::{ExecutionCounters, HarmlessExecutor};
 use crate::faults::{
     CuttableTransport, DIAL_QUEUE_TIMEOUT, Dials, MinionFaults, poll_unless_frozen,
 };
-use crate::states::RootedStateRunner;
+use crate::states::{HandshakeProber, RootedStateRunner};
 use crate::status_table::{StatusTable, track_status};
 use futures::FutureExt;
 use saltern_minion::agent::{Agent, AgentHandle, StartError};
@@ -17,6 +17,7 @@ use saltern_wire::{Map, MinionId};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::task::TaskTracker;
@@ -228,6 +229,14 @@ fn start_agent(
         ..resources.config.clone()
     };
 
+    // Wrap the transport so that the swarm can cut the minion's links.
+    let transport = CuttableTransport::new(
+        resources.io.transport.clone(),
+        faults.clone(),
+        resources.dials.clone(),
+    );
+    let io = Io { transport: Arc::new(transport), ..resources.io.clone() };
+
     // Build the executor. To run states it needs the agent's relay to the master, which is sent to
     // it once the agent has started.
     let disk: Arc<dyn Disk> = resources.io.disk.clone();
@@ -235,10 +244,11 @@ fn start_agent(
     let counters = resources.tally.clone();
     let call_scheduler = resources.call_scheduler.clone();
     let (relay_sender, relay) = watch::channel(None);
-    let state_runner = resources
-        .roots
-        .as_ref()
-        .map(|roots| RootedStateRunner { root: roots.join(config.id.as_str()), relay });
+    let state_runner = resources.roots.as_ref().map(|roots| {
+        let prober =
+            HandshakeProber { config: config.clone(), io: io.clone(), runtime: Handle::current() };
+        RootedStateRunner { root: roots.join(config.id.as_str()), relay, prober: Arc::new(prober) }
+    });
     let executor = HarmlessExecutor::new(
         disk,
         outbox,
@@ -249,13 +259,7 @@ fn start_agent(
         state_runner,
     );
 
-    // Start the agent so that the swarm can cut its links and freeze it.
-    let transport = CuttableTransport::new(
-        resources.io.transport.clone(),
-        faults.clone(),
-        resources.dials.clone(),
-    );
-    let io = Io { transport: Arc::new(transport), ..resources.io.clone() };
+    // Start the agent so that the swarm can freeze it.
     let agent = Agent::start_wrapped(config, io, Arc::new(executor), |agent| {
         poll_unless_frozen(agent, faults).boxed()
     })?;

@@ -4,10 +4,14 @@
 //! **Caveat.** Files are written below that directory, but programs are not confined to it.
 //! `cmd.run` and `pkg.installed` affect this machine.
 
+use saltern_minion::config::Config;
 use saltern_minion::executor::JobSpec;
+use saltern_minion::guard::handshake::handshake;
 use saltern_minion::modules::{self, Context, FunctionError};
 use saltern_states::masters::{InProcessMasters, Relay};
+use saltern_states::undo::{ProbeFailure, Prober};
 use saltern_states::{self as states, RunLocation};
+use saltern_wire::io::Io;
 use saltern_wire::job::Outcome;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,6 +22,22 @@ use tokio::sync::{Semaphore, watch};
 /// agents need the same threads for disk access.
 static RUN_PERMITS: Semaphore = Semaphore::const_new(24);
 
+/// The prober of a simulated minion, which has no program or service to check.
+pub struct HandshakeProber {
+    /// The configuration of the minion's agent.
+    pub config: Config,
+    /// The I/O interfaces of that agent.
+    pub io: Io,
+    /// The runtime of that agent.
+    pub runtime: Handle,
+}
+
+impl Prober for HandshakeProber {
+    fn probe(&self) -> Result<(), ProbeFailure> {
+        self.runtime.block_on(handshake(&self.config, &self.io, None))
+    }
+}
+
 /// The runner of one minion's states, with a root directory that takes the place of a host.
 #[derive(Clone)]
 pub struct RootedStateRunner {
@@ -26,6 +46,8 @@ pub struct RootedStateRunner {
     /// The relay through which the agent sends requests to its master. `None` until the agent has
     /// started.
     pub relay: watch::Receiver<Option<Relay>>,
+    /// The prober of the minion's guarded runs.
+    pub prober: Arc<HandshakeProber>,
 }
 
 impl RootedStateRunner {
@@ -58,6 +80,7 @@ impl RootedStateRunner {
             revisions: work.revisions.clone(),
             root: self.root.clone(),
             source: work.source,
+            prober: Some(self.prober.clone()),
             ..RunLocation::local(self.root.join("var/lib/saltern-minion"))
         };
 

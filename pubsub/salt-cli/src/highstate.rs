@@ -10,12 +10,17 @@ use anstyle::Style;
 use clap::builder::BoolishValueParser;
 use saltern_wire::catalog;
 use saltern_wire::stale::STALE_KEY;
+use saltern_wire::undo::UNDONE_TAG;
 use saltern_wire::{Map, OMITTED, Value};
 use serde_json::json;
 use std::collections::BTreeMap;
 
 /// The column at which the values of a state's fields begin.
 const INDENT: usize = 14;
+
+/// The line above and below a run that its minion has undone.
+const UNDONE_NOTE: &str =
+    "This run was undone. Its changes are gone, unless they are named as not undone.";
 
 /// The runners whose return a state's changes show as a nested orchestration.
 const ORCHESTRATION_RUNNERS: [&str; 3] = ["state.orchestrate", "state.orch", "state.sls"];
@@ -169,7 +174,11 @@ impl Highstate {
         } else {
             states.iter().map(|state| self.format_state(state)).collect()
         };
-        Some(heading + &body + &self.summary(minion, &states))
+
+        // The states of an undone run still list the changes that they had made.
+        let is_undone = entries.contains_key(UNDONE_TAG);
+        let note = if is_undone { paint_lines(BAD, UNDONE_NOTE) } else { String::new() };
+        Some(heading + &note + &body + &self.summary(minion, &states) + &note)
     }
 
     /// Formats the return of `state.orchestrate`, which wraps the masters' state run in `data` and
@@ -221,6 +230,11 @@ impl Highstate {
     /// Formats one state in full or as one line, depending on the options. Returns an empty string
     /// if the options hide the state.
     fn format_state(self, state: &ParsedState<'_>) -> String {
+        // No option hides or shortens the report of an undo.
+        if state.tag == UNDONE_TAG {
+            return state.full(state.name, self.sources) + &self.format_changes(state);
+        }
+
         // A state is clean if it succeeded without changes and is not marked as possibly running
         // later.
         let is_clean =
@@ -289,7 +303,9 @@ impl Highstate {
             |label: &str, figure: String| format!("{label}: {figure:>0$}", width - label.len() - 2);
 
         // Salt counts the pending states of a dry run as succeeded, and calls them "unchanged".
-        let details = [("unchanged", pending), ("changed", count(&|state| state.changed))];
+        let is_undone = states.iter().any(|state| state.tag == UNDONE_TAG);
+        let changed = if is_undone { "changed before the undo" } else { "changed" };
+        let details = [("unchanged", pending), (changed, count(&|state| state.changed))];
         let details: Vec<String> = details
             .iter()
             .filter(|(_, count)| *count > 0)

@@ -335,6 +335,20 @@ impl LastGood {
         self.shrink();
     }
 
+    /// Marks the `undone` SLS, which are pairs of an environment and a name, as unknown.
+    pub fn forget(&mut self, undone: &BTreeSet<(String, String)>) {
+        let mut run = GoodRun::default();
+        for (environment, name) in undone {
+            if let Ok(environment) = Environment::new(environment.as_str()) {
+                run.sls.entry(environment).or_default().insert(name.clone());
+            }
+        }
+
+        let taken_back = self.supersede(&run, |_, _| true);
+        self.add_unknown(taken_back);
+        self.shrink();
+    }
+
     /// Returns whether the SLS `name` of `environment` has a recorded run.
     pub fn has_good_run(&self, environment: &Environment, name: &str) -> bool {
         self.runs.iter().any(|run| run.has_sls(environment, name))

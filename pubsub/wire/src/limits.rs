@@ -21,6 +21,10 @@ pub const SESSION_MESSAGE_BYTES_MAX: usize = 1024 * 1024;
 /// longest one is an `Attach` with a full report of the agent, which has about 3 KiB.
 pub const STRANGER_MESSAGE_BYTES_MAX: usize = 4000;
 
+/// The padding of a probe and of its response, in bytes. It fills two packets on Ethernet, and
+/// keeps a probe within [`STRANGER_MESSAGE_BYTES_MAX`].
+pub const PROBE_PADDING_BYTES: usize = 3000;
+
 /// The maximum size of a stock minion's sign-in, in bytes. With a key of 4,096 bits it has less
 /// than 2 KiB, and the rest is for its `autosign_grains`.
 pub const STOCK_SIGN_IN_BYTES_MAX: usize = 8 * 1024;

@@ -19,7 +19,7 @@ const STATE: &[Parameter] = parameters!(
      highstate=None, sls=None, top=None, saltenv=None, test=None, pillar=None, pillarenv=None, \
      expect_minions=None, exclude=None, fail_minions=None, allow_fail=None, concurrent=None, \
      timeout=None, batch=None, queue=None, subset=None, !orchestration_jid=None, failhard=None, \
-     deadline=None, roster=None"
+     deadline=None, roster=None, confirm_within=None, undo_on_failure=None"
 );
 
 const FUNCTION: &[Parameter] = parameters!(

@@ -4,6 +4,7 @@
 //! | minion sends | master sends | purpose |
 //! |---|---|---|
 //! | `Attach` | | Opens the session. Sent once, as the first message. |
+//! | `Probe` | `Probed` | Sent instead of `Attach`, to check that a session is possible. |
 //! | `AskNewest` | `Newest` | A minion that has just started obeys no master before this. |
 //! | | `KeyStatus`, `MasterList`, `FanoutGrant`, `Offer` … | Pushed whenever they change. |
 //! | `Ping` | `Pong` | Both sides drop a session that is silent for too long. |
@@ -30,6 +31,7 @@ use crate::job::{ReturnPart, ReturnVerdict};
 use crate::master::MasterList;
 use crate::mine::{MineEntry, MineReport};
 use crate::minion_event::NumberedEvent;
+use crate::probe::{ProbeRequest, ProbeResponse};
 use crate::target::Target;
 use crate::{Decoder, Map};
 use serde::{Deserialize, Serialize};
@@ -81,6 +83,9 @@ pub enum ToMaster {
     },
     /// The response to a [`ToMinion::ReadOutput`].
     Output(crate::live::OutputPage),
+    /// The only message of a connection that a guarded run has opened. The master responds with
+    /// [`ToMinion::Probed`], or with [`ToMinion::Bye`] if the key is not accepted.
+    Probe(ProbeRequest),
 }
 
 impl Encoded for ToMaster {
@@ -114,6 +119,8 @@ pub enum StrangerMessage {
         #[serde(with = "serde_bytes")]
         nonce: Nonce,
     },
+    /// The same as [`ToMaster::Probe`].
+    Probe(ProbeRequest),
 }
 
 impl Encoded for StrangerMessage {
@@ -131,6 +138,7 @@ impl From<StrangerMessage> for ToMaster {
             StrangerMessage::Report(report) => Self::Report(report),
             StrangerMessage::Enrol(proofs) => Self::Enrol(proofs),
             StrangerMessage::AskNewest { nonce } => Self::AskNewest { nonce },
+            StrangerMessage::Probe(request) => Self::Probe(request),
         }
     }
 }
@@ -470,6 +478,8 @@ pub enum ToMinion {
     /// A request for a page of a job's live output. The minion responds with exactly one
     /// [`ToMaster::Output`], and the master sends no further request before that.
     ReadOutput(crate::live::OutputRequest),
+    /// The response to a [`ToMaster::Probe`].
+    Probed(ProbeResponse),
 }
 
 impl Encoded for ToMinion {
@@ -561,6 +571,7 @@ mod tests {
             ToMaster::Report(longest_report()),
             ToMaster::Enrol(vec![proof; PROOFS_MAX]),
             ToMaster::AskNewest { nonce: Nonce::default() },
+            ToMaster::Probe(ProbeRequest::new(Some(MasterId(u64::MAX)))),
         ] {
             let bytes = encode(&message);
             assert!(bytes.len() <= STRANGER_MESSAGE_BYTES_MAX, "{}", bytes.len());

@@ -2,11 +2,13 @@
 //!
 //! The master that signs a job classifies it, and puts the result into the job's excerpt.
 
-use crate::Value;
 use crate::catalog::{self, Flag};
 use crate::function::Invocation;
+use crate::health_check::HEALTH_KEYWORD;
 use crate::plan::{APPLY_PLAN, AT_KEYWORD, DEPLOY, PLAN, STAGED_KEYWORD, name_set};
 use crate::sensitive::Sensitive;
+use crate::undo::{UNDO, UNDO_KEYWORD};
+use crate::{Map, Value};
 use serde::{Deserialize, Serialize};
 
 /// The function that applies one low chunk, and returns its result without a tag.
@@ -39,6 +41,9 @@ pub struct StateCall {
     pub mode: RunMode,
     /// The states that the call runs.
     pub selection: Selection,
+    /// Whether the call is a step of a rollout's rollback.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_rollback: bool,
 }
 
 /// The way in which a call treats its states.
@@ -66,11 +71,14 @@ pub enum Selection {
     Named(u64),
     /// States that are not part of the state tree, such as that of `state.single`.
     AdHoc,
+    /// No states, but the steps that undo an earlier run.
+    Undo,
 }
 
 impl StateCall {
     /// Classifies `call`. Returns `None` if its result says nothing about the host's present
-    /// states: it runs no states, is a mock run, or is a plan for an earlier or a staged revision.
+    /// states: it runs no states, is a mock run, is a plan for an earlier or a staged revision, or
+    /// only predicts an undo.
     ///
     /// This reads the catalog, so the state machine takes the result from the job's excerpt.
     pub fn of(call: &Invocation) -> Option<Self> {
@@ -113,7 +121,9 @@ impl StateCall {
         let selectors =
             SELECTING_PARAMETERS.map(|name| argument(name).map(name_set).unwrap_or_default());
         let selects_all = selectors.iter().all(|names| names.is_empty());
-        let selection = if AD_HOC_FUNCTIONS.contains(&entry.name) {
+        let selection = if is_undo(entry.name, &call.keywords) {
+            Selection::Undo
+        } else if AD_HOC_FUNCTIONS.contains(&entry.name) {
             Selection::AdHoc
         } else if selects_all && HIGHSTATE_FUNCTIONS.contains(&entry.name) {
             Selection::Highstate
@@ -121,8 +131,19 @@ impl StateCall {
             Selection::Named(fingerprint(&serde_json::json!(selectors).to_string()))
         };
 
-        Some(Self { function: entry.name.to_owned(), mode, selection })
+        if selection == Selection::Undo && mode != RunMode::Apply {
+            return None;
+        }
+
+        let is_rollback = entry.name == "state.apply" && call.keywords.contains_key(HEALTH_KEYWORD);
+        Some(Self { function: entry.name.to_owned(), mode, selection, is_rollback })
     }
+}
+
+/// Returns whether a call of `function` with `keywords` undoes a run, or plans to.
+pub fn is_undo(function: &str, keywords: &Map) -> bool {
+    let names_runs = keywords.get(UNDO_KEYWORD).is_some_and(|jids| !jids.is_null());
+    function == UNDO || (matches!(function, PLAN | APPLY_PLAN) && names_runs)
 }
 
 /// Returns a short hash of `text`, such as the tag of a state. It is stored, so it must not change.
@@ -164,6 +185,8 @@ mod tests {
             ("state.plan staged=files/base", None),
             ("state.plan leftovers=True", Some(RunMode::Plan { has_leftovers: true })),
             ("state.plan at=main", None),
+            ("state.plan undo=1", None),
+            ("state.undo last test=True", None),
             ("state.apply web mock=True", None),
             ("state.apply web None None False None None None None False True", None),
             ("state.show_sls web", None),
@@ -185,5 +208,10 @@ mod tests {
         assert_ne!(selection("state.apply exclude=web"), Selection::Highstate);
         assert_eq!(selection("state.single test.nop x"), Selection::AdHoc);
         assert_eq!(selection("state.low {}"), Selection::AdHoc);
+        assert_eq!(selection("state.apply_plan x undo=1"), Selection::Undo);
+        assert_eq!(selection("state.undo last"), Selection::Undo);
+
+        let guarded = "state.apply confirm_within=60 undo_on_failure=True";
+        assert_eq!(selection(guarded), Selection::Highstate);
     }
 }

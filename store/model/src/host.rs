@@ -28,6 +28,27 @@ pub struct StateRun {
     pub error: Option<String>,
 }
 
+/// An undo of a state run on one minion.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UndoSummary {
+    /// The job whose result describes the undo: the undone run itself, or the operator's undo.
+    pub jid: JobId,
+    /// The time at which the minion returned that result.
+    pub time: LogicalTime,
+    /// Whether an operator has asked for the undo. Otherwise the host has made it by itself.
+    pub by_operator: bool,
+}
+
+impl std::fmt::Display for UndoSummary {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if self.by_operator {
+            write!(out, "an operator undid a run with job {}", self.jid)
+        } else {
+            write!(out, "the host undid job {}", self.jid)
+        }
+    }
+}
+
 /// The extent of the drift on one minion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DriftSummary {

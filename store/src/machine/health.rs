@@ -12,6 +12,10 @@
 //! A state that a plan reports as drifted counts until a later run or dry run finds it in order,
 //! until the same selection is applied successfully, or until a newer plan takes its place.
 //!
+//! An undo counts until a run succeeds that has the same selection, has one of the undone states,
+//! or is a highstate. A rollout's rollback does not end it, because the current revision may still
+//! have the change. An operator's undo applies no states, so it has no other effect on the health.
+//!
 //! A dry run neither causes nor fixes a failure. A run that the minion did not attempt changes
 //! nothing, and neither does a caller's request for an SLS that does not exist.
 //!
@@ -21,13 +25,14 @@
 use super::{Transaction, quota};
 use crate::error::StoreError;
 use crate::returns::{RunSummary, StateSet, Summarized};
-use crate::table::health::{self, Failure, HealthRow, PlanFinding, RecentRun};
+use crate::table::health::{self, Failure, HealthRow, PlanFinding, RecentRun, Undo};
 use crate::table::{job, meta};
-use saltern_model::host::StateRun;
+use saltern_model::host::{StateRun, UndoSummary};
 use saltern_wire::job::Progress;
 use saltern_wire::plan::STARTUP_USER;
 use saltern_wire::run_report::SALT_CALL;
-use saltern_wire::state_call::{RunMode, Selection, StateCall};
+use saltern_wire::state_call::{RunMode, Selection, StateCall, fingerprint};
+use saltern_wire::undo::UNDONE_TAG;
 use saltern_wire::{JobId, Ordinal};
 use std::time::Duration;
 
@@ -178,12 +183,53 @@ fn apply_run(row: &mut HealthRow, run: &RecentRun) {
             let checked = run.recorded;
             add_plan(row, PlanFinding { jid: run.jid, checked, drifted, selection, has_leftovers });
         }
+        RunMode::Apply if selection == Selection::Undo => add_undo(row, run),
         RunMode::Apply => {
             let listed = state_run_of(run);
+            if listed.success && !run.call.is_rollback {
+                end_undos(row, selection, &run.states);
+            }
+            add_undo(row, run);
             add_run(row, selection, &listed, &run.states);
             row.last_run = Some(listed);
         }
         RunMode::DryRun => {}
+    }
+}
+
+/// Adds the undo that `run` reports, if it reports one, in place of an equal earlier one.
+fn add_undo(row: &mut HealthRow, run: &RecentRun) {
+    let selection = run.call.selection;
+    let RunSummary { is_undone, undone_ids, .. } = &run.states;
+    if !is_undone && (selection != Selection::Undo || undone_ids.is_empty()) {
+        return;
+    }
+
+    row.undos.retain(|undo| undo.selection != selection || undo.ids != *undone_ids);
+    if row.undos.len() >= SELECTIONS_MAX {
+        row.undos.remove(0);
+    }
+    let summary = UndoSummary { jid: run.jid, time: run.recorded, by_operator: !is_undone };
+    row.undos.push(Undo { selection, summary, ids: undone_ids.clone() });
+}
+
+/// Removes the undos that a successful run of `selection` ends.
+fn end_undos(row: &mut HealthRow, selection: Selection, states: &RunSummary) {
+    let is_ended = |undo: &Undo| {
+        // The fix may have deleted the undone states, so their selection is enough.
+        let is_covered = selection == Selection::Highstate || selection == undo.selection;
+        (is_covered && states.predicted.is_empty()) || !undo.ids.is_disjoint(&states.redone_ids)
+    };
+    let (ended, left): (Vec<Undo>, Vec<Undo>) =
+        std::mem::take(&mut row.undos).into_iter().partition(is_ended);
+    row.undos = left;
+
+    // The result that reports an undo is no state, so no run would ever find it in order.
+    for failure in &mut row.failures {
+        if ended.iter().any(|undo| undo.summary.jid == failure.run.jid) {
+            let report = fingerprint(UNDONE_TAG);
+            failure.states.fingerprints.retain(|state| *state != report);
+        }
     }
 }
 
@@ -294,7 +340,7 @@ fn is_superseded(failure: &Failure, selection: Selection, success: bool) -> bool
     let is_fixed_by_any_success = match failure.selection {
         Selection::Highstate => false,
         Selection::Named(_) => failure.run.failed == 0,
-        Selection::AdHoc => true,
+        Selection::AdHoc | Selection::Undo => true,
     };
 
     failure.selection == selection

@@ -27,7 +27,7 @@ use saltern_wire::fetch::{Revisions, environment_parameter, names_environment};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::job::Job;
 use saltern_wire::plan::{APPLY_PLAN, PLAN};
-use saltern_wire::state_call::RunMode;
+use saltern_wire::state_call::{RunMode, Selection};
 use saltern_wire::{JobId, LogicalTime, Value};
 
 /// The revisions of one environment that no further host should get.
@@ -276,6 +276,11 @@ fn may_spread_revisions(open: &OpenJob) -> bool {
 impl Unwanted<'_> {
     /// Returns how `job` may read an unwanted revision, if at all.
     fn reach_of_job(&self, job: &Job) -> Option<Reach> {
+        // An undo applies no revision, and often repairs the very one that is unwanted.
+        if job.excerpt.state_call.as_ref().is_some_and(|call| call.selection == Selection::Undo) {
+            return None;
+        }
+
         let name = environment_parameter(self.tree);
         let names = job.excerpt.parameters.of(&job.function);
         let position = names.iter().position(|parameter| parameter == name);

@@ -307,6 +307,10 @@ fn record_complete_return(
         !job::awaits_return(tx, jid, ordinal) && returns::get(&tx.overlay, jid, ordinal)?.is_some();
     returns::put(&mut tx.overlay, jid, ordinal, &row);
     tx.part(|tx| health::record_return(tx, jid, ordinal, summary))?;
+    let run = summary.as_ref().ok().and_then(|summary| summary.run.as_deref());
+    if run.is_some_and(|run| run.is_undone) {
+        super::automation::rollout::record_undone(tx, jid, ordinal);
+    }
 
     let progress =
         if is_left_out(tx, jid, summary)? { Progress::LeftOut } else { progress_of(summary) };

@@ -12,7 +12,7 @@ use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::returns::{RunSummary, StateSet};
 use crate::table::overlay::{Overlay, Read};
-use saltern_model::host::StateRun;
+use saltern_model::host::{StateRun, UndoSummary};
 use saltern_wire::codec::Encoded;
 use saltern_wire::opaque::Opaque;
 use saltern_wire::state_call::{Selection, StateCall};
@@ -49,6 +49,9 @@ pub(crate) struct HealthRow {
     pub(crate) failures: Vec<Failure>,
     /// The newest plan for each selection of states, oldest first.
     pub(crate) plans: Vec<PlanFinding>,
+    /// The undos whose states no later run has applied again, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) undos: Vec<Undo>,
     /// The numbers of runs so far, which determine the next slots.
     eventful_runs: u64,
     quiet_runs: u64,
@@ -61,6 +64,16 @@ pub(crate) struct Failure {
     pub(crate) run: StateRun,
     /// The states that failed and have not succeeded since.
     pub(crate) states: StateSet,
+}
+
+/// An undo whose states no later run has applied again.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Undo {
+    /// The selection of the job that has reported the undo.
+    pub(crate) selection: Selection,
+    pub(crate) summary: UndoSummary,
+    /// The fingerprints of the IDs of the undone states, as far as they are tracked.
+    pub(crate) ids: BTreeSet<u64>,
 }
 
 /// The drift that one plan has found on one minion.
@@ -129,14 +142,15 @@ impl Encoded for RecentRunsRow {
 }
 
 impl HealthRow {
-    /// Returns the states that are individually known to have failed or drifted.
+    /// Returns the states that are individually known to have failed, drifted or been undone.
     pub(crate) fn tracked_states(&self) -> BTreeSet<u64> {
         let failed = self.failures.iter().map(|failure| &failure.states);
         let drifted = self.plans.iter().map(|plan| &plan.drifted);
-        failed.chain(drifted).flat_map(|states| states.fingerprints.iter().copied()).collect()
+        let tags = failed.chain(drifted).flat_map(|states| &states.fingerprints);
+        tags.chain(self.undos.iter().flat_map(|undo| &undo.ids)).copied().collect()
     }
 
-    /// Forgets the failures and plans that are older than [`RETENTION`], except those of the
+    /// Forgets the failures, plans and undos that are older than [`RETENTION`], except those of the
     /// highstate. Their SLS may have been deleted, so that no run can ever fix them.
     pub(crate) fn forget_expired(&mut self, now: LogicalTime) {
         let is_kept = |selection: Selection, time: LogicalTime| {
@@ -144,6 +158,7 @@ impl HealthRow {
         };
         self.failures.retain(|failure| is_kept(failure.selection, failure.run.time));
         self.plans.retain(|plan| is_kept(plan.selection, plan.checked));
+        self.undos.retain(|undo| is_kept(undo.selection, undo.summary.time));
     }
 }
 

@@ -4,7 +4,7 @@ use crate::error::StoreError;
 use crate::table::health::{self, PlanFinding, RETENTION};
 use crate::table::meta;
 use crate::tables::Tables;
-use saltern_model::host::{DriftSummary, GrainChange, StateRun};
+use saltern_model::host::{DriftSummary, GrainChange, StateRun, UndoSummary};
 use saltern_wire::Ordinal;
 use saltern_wire::opaque::Opaque;
 
@@ -19,6 +19,8 @@ pub struct HealthRecord {
     pub last_run: Option<StateRun>,
     /// The newest failed run that no later run has fixed.
     pub failed_run: Option<StateRun>,
+    /// The newest undo whose states no later run has applied again.
+    pub undone: Option<UndoSummary>,
     /// The newest plan for each selection of states, oldest first.
     pub plans: Vec<PlanFinding>,
 }
@@ -53,6 +55,7 @@ impl Tables {
             row.forget_expired(live.index.time);
             Ok(HealthRecord {
                 failed_run: row.failures.pop().map(|failure| explain(failure.run)),
+                undone: row.undos.last().map(|undo| undo.summary),
                 os: row.os,
                 address: row.address,
                 last_run: row.last_run.map(explain),

@@ -12,6 +12,7 @@ use saltern_wire::freeze::{Blocks, RunSource};
 use saltern_wire::job::Job;
 use saltern_wire::plan::{APPLY_PLAN, AT_KEYWORD, PLAN};
 use saltern_wire::stale::Staleness;
+use saltern_wire::state_call::is_undo;
 use saltern_wire::{MinionId, Ordinal, Value};
 
 impl Tables {
@@ -39,7 +40,8 @@ impl Tables {
             notices.push(format!("stock minions send no live output: {}", name_some(&silent)));
         }
 
-        let Some(revisions) = &job.revisions else { return notices };
+        let used = job.revisions.as_ref().filter(|_| !is_undo(&job.function, &job.keywords));
+        let Some(revisions) = used else { return notices };
         notices.extend(self.staging_notices(job, revisions));
         notices.extend(selected_revision_notice(job));
         notices.extend(stale_notices(job, revisions));

@@ -20,6 +20,8 @@ use saltern_model::rollout::{
 use saltern_wire::health_check::{HEALTH_TAG, UNCHECKED_KEY};
 use saltern_wire::job::OutcomeKind;
 use saltern_wire::stock::STOCK_KEY;
+use saltern_wire::text::plural;
+use saltern_wire::undo::{REPORT_KEY, UNDONE_TAG};
 use saltern_wire::{JobId, Ordinal, Value, cast};
 
 /// The maximum number of returns that one view reads to explain failures, or for a notice.
@@ -67,7 +69,40 @@ impl Tables {
         }
 
         view.notices.extend(self.unchecked_notice(&rollout)?);
+        view.notices.extend(self.guard_notices(&rollout.spec));
         Ok(Some(view))
+    }
+
+    /// Names the minions that cannot undo their runs as the rollout `spec` asks.
+    pub fn guard_notices(&self, spec: &RolloutSpec) -> Vec<String> {
+        let mut notices = Vec::new();
+        if !spec.unguarded.is_empty() {
+            notices.push(format!(
+                "stock minions and attached hosts are unguarded, so these do not undo a change \
+                 that cuts them off: {}",
+                name_some(&self.sorted_names(&spec.unguarded))
+            ));
+        }
+
+        if spec.request.undo_on_failure {
+            let stock = self.stock_minions_among(&spec.minions);
+            notices.extend((!stock.is_empty()).then(|| {
+                format!("--undo-on-failure has no effect on stock minions: {}", name_some(&stock))
+            }));
+        }
+        notices
+    }
+
+    /// Returns the record of the rollout `id` with the results of its current job, or `None` if it
+    /// is not stored or has a minion outside `scope`.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn current_rollout_record(
+        &self,
+        id: JobId,
+        scope: &ReadScope,
+    ) -> Result<Option<Rollout>, StoreError> {
+        self.read_checked(|live| current(&live.kv, &live.index, id, scope))
     }
 
     /// Returns the status of the rollout `id`, or `None` if it is not stored.
@@ -339,6 +374,13 @@ fn view(index: &Index, rollout: &Rollout) -> RolloutView {
             name_some(&index.sorted_names(&rollout.unchecked))
         ));
     }
+    if !rollout.undone.is_empty() {
+        notices.push(format!(
+            "these minions have undone the change by themselves, and their results name any part \
+             that stays: {}",
+            name_some(&index.sorted_names(&rollout.undone))
+        ));
+    }
     notices.extend(super::staging::rollout_notice(index, rollout));
     let removed = rollout.unplanned() - &index.accepted;
     notices.extend(removed_notice(&index.sorted_names(&removed)));
@@ -364,6 +406,8 @@ fn view(index: &Index, rollout: &Rollout) -> RolloutView {
         soak_ms: request.soak_ms,
         timeout_ms: request.timeout_ms,
         time_limit_ms: request.time_limit_ms,
+        confirm_within_ms: request.confirm_within_ms,
+        undo_on_failure: request.undo_on_failure,
         check_site: request.check_url.as_deref().map(site_of),
         promotion: rollout.promotion.clone(),
         approve: request.approve,
@@ -401,18 +445,20 @@ fn minion_view(
     let forward = || rollout.jobs.iter().filter(|job| job.purpose != JobPurpose::Rollback);
     let applied = forward().find(|job| job.started.contains(minion));
     let failed_in = forward().find(|job| job.failed.contains(minion));
-    let is_lost = rollout.lost.contains(minion);
+    let is_undone = rollout.undone.contains(minion);
+    let is_lost = rollout.lost.contains(minion) && !is_undone;
     let is_running = |job: &RolloutJob| {
         index.open.get(&job.jid).is_some_and(|open| open.accepted.contains(minion))
     };
 
     let mut jid = failed_in.filter(|_| !is_lost).or(applied).map(|job| job.jid);
     let mut detail = failed_in
+        .filter(|_| !is_undone)
         .and_then(|job| why_abandoned(job, minion))
         .or(is_lost.then_some("stopped answering after it had started to apply the plan"));
     let mut state = match applied {
         _ if is_lost => MinionState::Lost,
-        _ if failed_in.is_some() => MinionState::Failed,
+        _ if failed_in.is_some() || is_undone => MinionState::Failed,
         Some(job) if job.passed.contains(minion) => MinionState::Healthy,
         Some(job) if is_running(job) => MinionState::Applying,
         Some(_) => {
@@ -450,8 +496,9 @@ fn minion_view(
         } else if has_turn || rollout.rollback_jobs().any(is_running) {
             state = MinionState::RollingBack;
         } else if last_step.is_none() {
-            // The line about a failure matters more, and a lost minion stays marked as such.
-            state = if is_lost { state } else { MinionState::NotRolledBack };
+            // The line about a failure matters more, and a lost minion stays marked as such. One
+            // that has undone the change needs no rollback.
+            state = if is_lost || is_undone { state } else { MinionState::NotRolledBack };
             detail = detail.or(failed_in.is_none().then_some("has nothing to go back to"));
         } else if rollout.frozen.contains(minion) {
             state = MinionState::NotRolledBack;
@@ -486,21 +533,28 @@ fn why_abandoned(job: &RolloutJob, minion: u32) -> Option<&'static str> {
 }
 
 /// Returns one line about the first failure in `value`, which a minion has returned for a state run
-/// or for `state.check`.
+/// or for `state.check`. The line about an undone run begins with the cause of the undo.
 fn describe_failure(value: &Value) -> String {
-    let states = value.as_object().into_iter().flat_map(|states| states.values());
+    let states = value.as_object().into_iter().flatten();
+    let states = states.filter(|(tag, _)| tag.as_str() != UNDONE_TAG).map(|(_, state)| state);
     let failed_states = states.filter(|state| state["result"] == false);
     let first_line = |value: &Value| {
         let text = value.as_str().or_else(|| value[0].as_str()).unwrap_or_default();
         text.lines().next().unwrap_or_default().chars().take(DETAIL_CHARS_MAX).collect::<String>()
     };
 
-    match failed_states.min_by_key(|state| state["__run_num__"].as_u64()) {
-        Some(state) => {
-            format!("{}: {}", first_line(&state["__id__"]), first_line(&state["comment"]))
-        }
-        None => first_line(value.get("failed").unwrap_or(value)),
-    }
+    let first = failed_states.min_by_key(|state| state["__run_num__"].as_u64()).map(|state| {
+        format!("{}: {}", first_line(&state["__id__"]), first_line(&state["comment"]))
+    });
+    let Some(undone) = value.get(UNDONE_TAG) else {
+        return first.unwrap_or_else(|| first_line(value.get("failed").unwrap_or(value)));
+    };
+
+    let mut parts = vec![first_line(&undone["comment"])];
+    let staying = undone[REPORT_KEY]["not_undone"].as_array().map_or(0, Vec::len);
+    parts.extend((staying > 0).then(|| format!("Not undone: {}.", plural(staying, "change"))));
+    parts.extend(first);
+    parts.join(" ")
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use saltern_wire::function::Invocation;
 use saltern_wire::job::{Job, Outcome, ReturnPart, ScheduledRun};
 use saltern_wire::plan::STARTUP_USER;
 use saltern_wire::run_report::SALT_CALL;
+use saltern_wire::undo::UNDONE_TAG;
 use saltern_wire::{JobId, Map, Ordinal, Value};
 use serde_json::json;
 
@@ -46,6 +47,13 @@ fn states(results: &str) -> Outcome {
 fn among_others(last: &str, count: usize) -> String {
     let others: String = (0..count).map(|number| format!("s{number}=ok ")).collect();
     others + last
+}
+
+/// Builds the outcome of a run with `results` that its host has undone.
+fn undone(results: &str) -> Outcome {
+    let mut value = states(results).value;
+    value[UNDONE_TAG] = json!({"result": false, "changes": {}, "comment": "No master"});
+    Outcome { value, ..outcome("", false) }
 }
 
 /// Builds the outcome of a run that failed before its first state.
@@ -544,4 +552,68 @@ fn a_tiny_return_pays_for_an_hour_for_the_recent_runs_that_it_rewrites() {
     replica.advance_seconds(2 * 3600);
     replica.run(Command::Tick).unwrap();
     assert!(used(&replica) < before + 5000, "{before} to {}", used(&replica));
+}
+
+#[test]
+fn dry_runs_refusals_and_rollbacks_do_not_end_an_undo() {
+    let mut replica = enrolled(&TestStorage::memory());
+    let jid = run(&mut replica, "state.apply wall confirm_within=60", &undone("a=changed b=ok"));
+
+    for (line, outcome) in [
+        ("state.apply wall test=True", states("a=ok")),
+        ("state.plan wall", states("a=ok")),
+        ("state.apply wall", states("a=predicted")),
+        ("state.apply wall", states("a=changed b=failed")),
+        ("state.apply wall", error("Refused: this run was undone")),
+        ("state.apply wall __healthy_for__=0", states("a=ok")),
+        ("state.apply other", states("b=ok")),
+    ] {
+        run(&mut replica, line, &outcome);
+        assert_eq!(health(&replica).undone.map(|undo| undo.jid), Some(jid), "after {line}");
+    }
+}
+
+#[test]
+fn a_successful_run_of_the_undone_states_ends_the_undo_and_its_failure() {
+    for (line, results) in
+        [("state.apply wall", "b=ok"), ("state.apply", "b=ok"), ("state.apply all", "a=changed")]
+    {
+        let mut replica = enrolled(&TestStorage::memory());
+        run(&mut replica, "state.apply wall", &undone("a=changed"));
+
+        run(&mut replica, line, &states(results));
+
+        assert_eq!((health(&replica).undone, failed_job(&replica)), (None, None), "{line}");
+    }
+}
+
+#[test]
+fn an_undone_run_fixes_no_drift() {
+    let mut replica = enrolled(&TestStorage::memory());
+    run(&mut replica, "state.plan", &states("a=drift"));
+
+    run(&mut replica, "state.apply", &undone("a=changed"));
+
+    assert_eq!(drifted_states(&replica), 1);
+}
+
+#[test]
+fn an_operators_undo_is_no_highstate_and_counts_until_its_states_are_applied_again() {
+    let mut replica = enrolled(&TestStorage::memory());
+    run(&mut replica, "state.apply", &states("a=changed b=failed"));
+    run(&mut replica, "state.plan", &states("c=drift"));
+    let before = health(&replica);
+    let value = json!({"undo_|-a_|-/a_|-restore": {"result": true, "changes": {"diff": "old"}}});
+    let steps = Outcome { value, ..outcome("", true) };
+
+    run(&mut replica, "state.plan undo=1", &steps);
+    assert_eq!(health(&replica), before);
+
+    let jid = run(&mut replica, "state.apply_plan 2 undo=1", &steps);
+    let after = health(&replica);
+    assert!(after.undone.is_some_and(|undo| undo.jid == jid && undo.by_operator));
+    assert_eq!(HealthRecord { undone: None, ..after }, before);
+
+    run(&mut replica, "state.apply first", &states("a=changed"));
+    assert_eq!(health(&replica).undone, None);
 }

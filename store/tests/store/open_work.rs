@@ -347,6 +347,19 @@ fn work_that_cannot_spread_the_revision_is_left_alone() {
 }
 
 #[test]
+fn a_rollback_neither_pauses_an_undo_nor_stops_it_on_its_host() {
+    let storage = TestStorage::memory();
+    let mut scene = scene_on(&storage);
+    let jid = open_batch(&mut scene, "state.apply_plan 2 undo=1", 1);
+    scene.0.run(accept_job(jid, 1)).unwrap();
+
+    assert!(roll_back(&mut scene).is_empty());
+
+    let stops = scene.0.tables.environment_stops(Ordinal(1)).unwrap();
+    assert_eq!(stops[0].spared, [jid]);
+}
+
+#[test]
 fn a_waiting_job_is_named_to_those_who_may_read_it_and_again_on_a_retry() {
     let storage = TestStorage::memory();
     let mut scene = scene_on(&storage);

@@ -47,6 +47,7 @@ pub fn start(id: JobId, minions: &[u32]) -> Command {
         concurrency: None,
         back_to: Vec::new(),
         minions: minions.iter().copied().collect(),
+        unguarded: Default::default(),
         earlier_runs: Vec::new(),
         excerpt: RolloutExcerpt::default(),
     };

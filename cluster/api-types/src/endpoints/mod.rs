@@ -64,6 +64,7 @@ use crate::reactor::{
 };
 use crate::revisions::{MinionRevisionsPage, RevisionSummary};
 use crate::statistics::{GroupStatistics, HostStatistics, Ranking};
+use crate::undo::UndoScope;
 use crate::{
     Answer, AuditPage, ClusterStatus, ClusterWarning, DeviceLogin, DevicePoll, DevicePollRequest,
     Forecast, GiveUpRequest, GiveUpResult, JobEvent, JobHistory, JobPage, JobView, JoinGrant,
@@ -218,6 +219,9 @@ declare! {
 
     /// Get the changes of a plan or state run, grouped across minions.
     ShowJobChanges { jid: PlanId } = GET "/v1/jobs/{jid}/changes" -> Answer<JobChanges>;
+
+    /// List the minions and jobs that the undo of a job or a rollout concerns.
+    ShowUndoScope { jid: JobId } = GET "/v1/jobs/{jid}/undo" -> Answer<UndoScope>;
 
     /// List each minion's drift according to its latest plan.
     ListDrift = GET "/v1/drift" -> Answer<Vec<Drift>>;

@@ -89,6 +89,7 @@ impl<'a> MinionReader<'a> {
         let run_age = health.last_run.as_ref().map(|run| self.now.since(run.time));
 
         let candidates = [
+            (Condition::Undone, health.undone.is_some()),
             (Condition::Failed, health.failed_run.is_some()),
             (Condition::Offline, whereabouts.presence != Presence::Connected),
             (Condition::LowDisk, low_disk.is_some()),
@@ -112,6 +113,7 @@ impl<'a> MinionReader<'a> {
             address: health.address,
             last_run: health.last_run,
             failed_run: health.failed_run,
+            undone: health.undone,
             drift,
             low_disk,
             master: whereabouts.master.map(name_of),

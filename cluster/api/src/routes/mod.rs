@@ -82,6 +82,7 @@ pub mod statistics;
 mod storage;
 mod table;
 pub mod token;
+pub mod undo;
 mod warnings;
 pub mod webhook;
 mod writes;

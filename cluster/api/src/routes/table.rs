@@ -6,7 +6,7 @@ use super::{
     access, adoption, audit, automation, backup, binaries, changes, clock, cluster, config, drill,
     drill_reports, enrolment, event, event_history, files, forecast, freeze, gateway, history,
     inventory, job, job_control, key, login, machine, member, mine, minion, moves, obstacles, oidc,
-    orchestration, output, pillar, preview, rollout, saved_command, scrape, token, webhook,
+    orchestration, output, pillar, preview, rollout, saved_command, scrape, token, undo, webhook,
 };
 use crate::http::json::Json;
 use saltern_api_types::endpoints::*;
@@ -56,6 +56,7 @@ pub(super) fn routes() -> Vec<Route> {
         KillJob::served_by(job_control::kill).role(Operator),
         GiveUpMinions::served_by(job_control::give_up).role(Operator),
         ShowJobChanges::served_by(changes::show).role(Viewer),
+        ShowUndoScope::served_by(undo::scope).role(Viewer),
         ListDrift::served_by(changes::drift).role(Viewer),
         ListMine::served_by(mine::list).role(Viewer),
         ListMinions::served_by(minion::list).role(Viewer),

@@ -127,12 +127,13 @@ impl RolloutKind {
         let has_taken_over = !rollout.jobs.is_empty();
         self.no_skips_before.get_or_insert(if has_taken_over { now + timeout } else { now });
 
-        let mut lost = self.offline_for(timeout, now);
+        let offline_max = rollout.spec.request.offline_time_max();
+        let mut lost = self.offline_for(offline_max, now);
         if !lost.is_empty() {
             lost &= tables.watched_minions(rollout.spec.id)?;
             let is_overdue = |minion: &u32| {
                 let since = self.offline_since.get(minion).copied().unwrap_or(now);
-                now >= since + timeout + announced_reboot(context, rollout, *minion)
+                now >= since + offline_max + announced_reboot(context, rollout, *minion)
             };
             lost = lost.iter().filter(is_overdue).collect();
         }

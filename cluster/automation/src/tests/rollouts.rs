@@ -20,6 +20,9 @@ use saltern_wire::id::TokenId;
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnPart};
 use saltern_wire::plan::PlanId;
 use saltern_wire::runner::RunnerCall;
+use saltern_wire::undo::{
+    ATTACHED_GRAIN, CONFIRM_KEYWORD, REPORT_KEY, UNDO_ON_FAILURE_KEYWORD, UNDONE_TAG,
+};
 use saltern_wire::{JobId, MasterId, Ordinal, RequestId};
 use std::sync::atomic::{AtomicU8, Ordering};
 
@@ -173,8 +176,12 @@ impl Fleet {
         Self { world, driver, presence, plan, requests: AtomicU8::new(1) }
     }
 
-    /// Returns a request for the plan with the `options` of its JSON form.
+    /// Returns a request for the plan with the `options` of its JSON form. A request with a limit
+    /// is unguarded unless it has a period too, so that the limit is exact.
     fn request(&self, mut options: Value) -> RolloutRequest {
+        if options.get("timeout_ms").or(options.get("time_limit_ms")).is_some() {
+            options.as_object_mut().unwrap().entry("confirm_within_ms").or_insert(json!(0));
+        }
         options.as_object_mut().unwrap().entry("plan").or_insert(json!(self.plan));
         serde_json::from_value(options).unwrap()
     }
@@ -291,6 +298,15 @@ impl Run<'_> {
             UNCHECKED_KEY: true,
         });
         record(&self.fleet.world, self.job().jid, number, success, json!({ HEALTH_TAG: entry }));
+    }
+
+    /// Lets a minion report that it has undone its run of the newest job, except for one change.
+    fn report_undo(&self, number: u32) {
+        let entry = json!({
+            "result": false, "changes": {}, "comment": "The host undid the run.\nrestored /a",
+            REPORT_KEY: { "not_undone": ["pkg.installed a"] },
+        });
+        record(&self.fleet.world, self.job().jid, number, false, json!({ UNDONE_TAG: entry }));
     }
 
     /// Lets every minion succeed in the newest job, and lets the leader take its next steps.
@@ -1162,4 +1178,85 @@ async fn a_return_without_its_output_counts_as_its_function_has_ended() {
 
     assert_eq!((run.status(), run.reason()), (RolloutStatus::Stopped, StopReason::Budget));
     assert_eq!(run.states()[..3], [Healthy, Failed, Pending]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn waves_and_rollbacks_are_guarded_by_default_but_only_waves_undo_a_failure() {
+    let fleet = Fleet::new().await;
+    let run = fleet.start(json!({ "undo_on_failure": true, "back_to": "0101" })).await;
+    let guard = || {
+        let keywords = run.job().keywords;
+        json!([keywords.get(CONFIRM_KEYWORD), keywords.get(UNDO_ON_FAILURE_KEYWORD)])
+    };
+    assert_eq!(guard(), json!([60, true]));
+
+    run.accept(1);
+    run.report_undo(1);
+    fleet.pass(2).await;
+
+    assert_eq!((run.status(), run.offered()), (RolloutStatus::RollingBack, vec![1]));
+    assert_eq!(guard(), json!([60, null]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn minions_that_are_cut_off_keep_their_places_for_the_period_and_report_their_undo() {
+    let fleet = Fleet::new().await;
+    let options = json!({
+        "waves": ["100%"], "budget": "2", "timeout_ms": 5000, "time_limit_ms": 10_000,
+        "confirm_within_ms": 30_000,
+    });
+    let run = fleet.start(options).await;
+    for number in [1, 2] {
+        run.accept(number);
+        fleet.disconnect(number);
+    }
+
+    fleet.pass(30).await;
+    assert_eq!(run.view().summary.failed, 0);
+    run.report_undo(1);
+    assert!(run.offered().is_empty());
+
+    // The second minion returns only after the rollout has ended.
+    fleet.pass(10).await;
+    assert_eq!(run.states()[..3], [Failed, Lost, Pending]);
+    run.report_undo(2);
+
+    let view = run.view();
+    assert_eq!((view.summary.status, view.summary.changed), (RolloutStatus::Stopped, 2));
+    assert_has(&view.notices.concat(), "any part that stays: web-1, web-2");
+    for minion in &view.waves[0].minions[..2] {
+        assert_eq!(minion.detail.as_deref(), Some("The host undid the run. Not undone: 1 change."));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_attached_host_is_named_as_unguarded_before_and_after_the_start() {
+    let fleet = Fleet::new().await;
+    let grains = Map::from_iter([(ATTACHED_GRAIN.to_owned(), json!(true))]);
+    let facts = saltern_store::command::MinionCommand::Facts {
+        minion: web(3),
+        incarnation: 1,
+        version: "0.1.0".into(),
+        facts: grains.into(),
+    };
+    fleet.apply(Command::Minion(facts)).unwrap();
+
+    let preview = fleet.driver.automations.preview_rollout(admin("ann"), fleet.request(json!({})));
+    assert_has(&preview.await.unwrap().notices.concat(), "cuts them off: web-3");
+    assert_has(&fleet.start(json!({})).await.view().notices.concat(), "cuts them off: web-3");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_plan_of_an_undo_cannot_be_rolled_out() {
+    let fleet = Fleet::new().await;
+    let submit = json!({
+        "target": { "expression": "*" }, "function": "state.plan", "keywords": { "undo": "1" },
+    });
+    let submit = serde_json::from_value(submit).unwrap();
+    let submitted = fleet.world.jobs.submit(submit, "ann", RequestId::from_bytes([201; 16])).await;
+    let plan = PlanId { jid: submitted.unwrap().0.jid, within: None };
+    let step = json!({ "undo_|-a_|-/a_|-restore": { "result": null, "changes": {} } });
+    record(&fleet.world, plan.jid, 1, true, step);
+
+    assert_has(&fleet.refusal(admin("ann"), json!({ "plan": plan })).await, "is an undo");
 }

@@ -9,6 +9,8 @@ pub mod memory;
 
 use crate::ca::CaSigningError;
 use crate::handle::{Committed, Consensus, ProposeError, ProposeRequest, Quorum};
+use crate::mesh::MeshError;
+use crate::mesh::message::Channel;
 use crate::pki::signer::Signable;
 use crate::raft::subscribers::{Filter, Observer};
 use saltern_store::{AppliedEntry, Tables};
@@ -75,6 +77,13 @@ pub trait Replica: Send + Sync + 'static {
     /// implementation without disks returns `u64::MAX`.
     fn spare_disk_bytes(&self) -> u64 {
         u64::MAX
+    }
+    /// Opens a new connection to the mesh port of `master`, and closes it again.
+    ///
+    /// Fails if that is not possible within `_timeout`, or if the implementation has no links
+    /// between masters.
+    async fn check_reachable(&self, master: MasterId, _timeout: Duration) -> Result<(), MeshError> {
+        Err(MeshError::UnknownMaster(master))
     }
     /// Signs `subject` with the cluster CA's key, which takes a majority of the masters.
     ///
@@ -148,6 +157,10 @@ impl Replica for Consensus {
 
     fn spare_disk_bytes(&self) -> u64 {
         Consensus::spare_disk_bytes(self)
+    }
+
+    async fn check_reachable(&self, master: MasterId, timeout: Duration) -> Result<(), MeshError> {
+        self.mesh().open(master, Channel::Control, timeout).await.map(drop)
     }
 
     async fn sign(&self, subject: &Signable) -> Result<Signature, CaSigningError> {

@@ -13,6 +13,7 @@
 //! - [`session`] runs one session. Its reader makes the decisions, and its [`writer`] drains a
 //!   bounded queue.
 //! - [`clones`] detects two agents that use the same key.
+//! - [`probe`] answers the connections of guarded runs, which never become sessions.
 //! - [`standby`] sessions wait until their minion's primary master fails. [`promote`] then notifies
 //!   the minions, and [`moves`] counts those that switch to this master.
 //! - [`dispatch`] moves minions to another master at an operator's request.
@@ -51,6 +52,7 @@ pub mod outbound;
 pub mod output;
 mod pace;
 mod peers;
+mod probe;
 pub mod promote;
 mod queue;
 mod quota;
@@ -91,6 +93,7 @@ use saltern_system::panic::{Scope, isolate};
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::{Address, Io, Link, Listener, TransportError};
 use saltern_wire::limits::HANDSHAKE_TIMEOUT_MS;
+use saltern_wire::probe::ProbeRequest;
 use saltern_wire::session::{Attach, KeyStatus, StrangerMessage, ToMinion};
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::time::human_millis;
@@ -237,6 +240,8 @@ pub struct SessionsState {
     /// Whether this master is shutting down and rejects new sessions.
     closed: AtomicBool,
     next_session_id: AtomicU64,
+    /// The number of probes of accepted minions since the start.
+    probes: AtomicU64,
     /// The metrics of minions that moved here from other masters.
     pub(crate) moves: moves::Moves,
     /// The switch that holds back returns while the minions of a dead master fail over to this one.
@@ -342,6 +347,7 @@ impl Sessions {
             confirmations,
             credentials,
             next_session_id: AtomicU64::new(1),
+            probes: AtomicU64::new(0),
             moves: moves::Moves::default(),
             failover_priority: failover_priority::FailoverPriority::default(),
             prover,
@@ -371,6 +377,11 @@ impl Sessions {
     /// Returns the metrics of minions that moved here from other masters.
     pub fn moves(&self) -> &moves::Moves {
         &self.shared.moves
+    }
+
+    /// Returns the number of probes that accepted minions have sent to this master.
+    pub fn probes(&self) -> u64 {
+        self.shared.probes.load(Ordering::Relaxed)
     }
 
     /// Returns the inbox that writes minions' returns to the log.
@@ -724,7 +735,10 @@ async fn serve_connection(
     match opened {
         // The minion was told to come back later, or left before it attached.
         Ok(None) => {}
-        Ok(Some((served, attach))) => {
+        Ok(Some((served, Greeting::Probe(request)))) => {
+            ended.run_until_cancelled(probe::answer(&shared, served, request, &peer)).await;
+        }
+        Ok(Some((served, Greeting::Attach(attach)))) => {
             if let Err(reason) = shared.admit(&served, &attach, &peer) {
                 writer::dismiss(served, reason.into()).await;
                 return;
@@ -745,7 +759,7 @@ async fn serve_connection(
             }
 
             let id = roster::SessionId(shared.next_session_id.fetch_add(1, Ordering::Relaxed));
-            let start = session::SessionStart { attach, id, peer };
+            let start = session::SessionStart { attach: *attach, id, peer };
 
             // From here on, the log names the minion for a panic, and not only its address.
             let minion = served.minion.clone();
@@ -753,6 +767,12 @@ async fn serve_connection(
         }
         Err(error) => tracing::info!(%peer, %error, "handshake with a connecting minion failed"),
     }
+}
+
+/// A minion's first message after the handshake.
+enum Greeting {
+    Attach(Box<Attach>),
+    Probe(ProbeRequest),
 }
 
 /// The reason why a connection did not become a session.
@@ -764,7 +784,7 @@ enum OpenError {
     /// The minion's first message did not arrive in time, or the connection failed.
     #[error(transparent)]
     Transport(#[from] TransportError),
-    /// The minion's first message was not `Attach`.
+    /// The minion's first message was not a [`Greeting`].
     #[error(
         "protocol error: {peer} did not begin its connection with a minion's greeting; check that \
          it runs saltern-minion"
@@ -775,12 +795,12 @@ enum OpenError {
     },
 }
 
-/// Performs the handshake and receives the minion's `Attach` message, each with a timeout. Returns
+/// Performs the handshake and receives the minion's first message, each with a timeout. Returns
 /// `None` if the minion was told to come back later, or disconnected before it attached.
 async fn open_session(
     shared: &SessionsState,
     link: Link,
-) -> Result<Option<(ServedSession, Attach)>, OpenError> {
+) -> Result<Option<(ServedSession, Greeting)>, OpenError> {
     let timeout = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
     let peer = link.peer.clone();
     let unauthenticated = UnauthenticatedPeer::listen(link, timeout).await?;
@@ -810,11 +830,13 @@ async fn open_session(
     });
     shared.queue.handle_handshake_end(source, timings);
 
-    // The first message of the session must be `Attach`.
     let mut served = served?;
     let first = served.receiver.recv_from_stranger();
     match tokio::time::timeout(timeout * ADMITTED_TIMEOUT_FACTOR, first).await {
-        Ok(Ok(StrangerMessage::Attach(attach))) => Ok(Some((served, attach))),
+        Ok(Ok(StrangerMessage::Attach(attach))) => {
+            Ok(Some((served, Greeting::Attach(Box::new(attach)))))
+        }
+        Ok(Ok(StrangerMessage::Probe(request))) => Ok(Some((served, Greeting::Probe(request)))),
         Ok(Ok(
             StrangerMessage::Ping { .. }
             | StrangerMessage::Role(_)

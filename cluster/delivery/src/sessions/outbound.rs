@@ -64,6 +64,7 @@ impl Outbound {
             | ToMinion::Keepalive(_)
             | ToMinion::Pong { .. }
             | ToMinion::Receiving
+            | ToMinion::Probed(_)
             | ToMinion::ReadOutput(_)
             | ToMinion::Credit { .. }
             | ToMinion::Promote { .. }

@@ -423,6 +423,7 @@ impl Reader<'_> {
         match message {
             ToMaster::Ping { .. }
             | ToMaster::Attach(_)
+            | ToMaster::Probe(_)
             | ToMaster::Want { .. }
             | ToMaster::Role(_) => 1,
             ToMaster::AskNewest { .. } | ToMaster::Report(_) | ToMaster::Enrol(_) => PROOF_COST,
@@ -661,7 +662,7 @@ impl Reader<'_> {
                 };
                 self.work.push(work.map(|()| FinishedWork::Called).boxed());
             }
-            ToMaster::Attach(_) => self.end(
+            ToMaster::Attach(_) | ToMaster::Probe(_) => self.end(
                 "protocol error: the minion sent its greeting twice on one connection; this is a \
                  bug",
                 RETRY_AFTER_MS,

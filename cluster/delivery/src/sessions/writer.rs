@@ -25,10 +25,14 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 const CLOSING_MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sends a `Bye` with `reason` to a minion that may not attach, and closes the connection.
-pub(super) async fn dismiss(mut served: ServedSession, reason: String) {
-    let bye = ToMinion::Bye { reason, retry_after_ms: RETRY_AFTER_MS };
+pub(super) async fn dismiss(served: ServedSession, reason: String) {
+    close_with(served, ToMinion::Bye { reason, retry_after_ms: RETRY_AFTER_MS }).await;
+}
+
+/// Sends `message` on a connection that has not become a session, and closes the connection.
+pub(super) async fn close_with(mut served: ServedSession, message: ToMinion) {
     // A failure does not matter, because the connection is closed either way.
-    let _ = tokio::time::timeout(CLOSING_MESSAGE_TIMEOUT, served.sender.send(&bye)).await;
+    let _ = tokio::time::timeout(CLOSING_MESSAGE_TIMEOUT, served.sender.send(&message)).await;
 }
 
 /// Sends queued messages to the minion until the session ends, and then sends the closing messages.

@@ -7,7 +7,7 @@
 use super::origin::{JobOrigin, Provenance, RevisionSource};
 use super::plan::{self, PlanProperties};
 use super::spec::{Batching, JobSpec, Minions, check_user};
-use super::{Jobs, batch, no_match, staged};
+use super::{Jobs, batch, no_match, staged, undo};
 use roaring::RoaringBitmap;
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_model::access::Actor;
@@ -178,6 +178,8 @@ impl Jobs {
             sealed_call::mask_reported_call(&mut call);
         } else if !is_sealed {
             sealed_call::refuse_sealed(&call.arguments, &call.keywords)?;
+            undo::refuse_bad_period(&call)?;
+            undo::select_no_revisions(&mut call)?;
         }
         if actor.is_some() {
             sealed_call::refuse_masks(&mut call)?;

@@ -24,6 +24,7 @@ mod spec;
 mod staged;
 #[cfg(test)]
 mod tests;
+mod undo;
 
 pub use builder::PreparedJob;
 pub use origin::JobOrigin;

@@ -16,7 +16,11 @@ use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::function::Invocation;
 use saltern_wire::plan::{APPLY_PLAN, AT_KEYWORD, PLAN, PlanId};
 use saltern_wire::target::{Budget, Target};
+use saltern_wire::undo::{CONFIRM_KEYWORD, UNDO_ON_FAILURE_KEYWORD};
 use saltern_wire::{JobId, LogicalTime, Map, MinionId, Ordinal, Value, catalog};
+
+/// The keywords that do not change what a plan does, so the caller who applies it may choose them.
+const CALLERS_KEYWORDS: [&str; 3] = ["time_limit", CONFIRM_KEYWORD, UNDO_ON_FAILURE_KEYWORD];
 
 /// The properties, other than arguments, that a `state.apply_plan` job inherits from its plan (the
 /// earlier dry run that it applies).
@@ -59,8 +63,7 @@ pub(super) fn fill_in_from_plan(
         return Ok(None);
     }
 
-    // The time limit does not change what the plan does, so the caller may choose another one.
-    let time_limit = call.keywords.shift_remove_entry("time_limit");
+    let chosen = CALLERS_KEYWORDS.map(|name| call.keywords.shift_remove_entry(name));
 
     // `within` is an optional cut-off: only returns recorded within this time after the plan was
     // opened belong to the plan.
@@ -90,7 +93,7 @@ pub(super) fn fill_in_from_plan(
     call.arguments =
         [PlanId { jid, within }.to_string().into()].into_iter().chain(plan.job.arguments).collect();
     call.keywords = plan.job.keywords;
-    call.keywords.extend(time_limit);
+    call.keywords.extend(chosen.into_iter().flatten());
     let removed = &plan.expected - tables.accepted_ordinals();
     *targets &= plan.expected;
 

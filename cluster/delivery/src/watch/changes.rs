@@ -21,6 +21,7 @@ use saltern_wire::cast;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::job::Outcome;
 use saltern_wire::plan::{AT_KEYWORD, PLAN, PlanId};
+use saltern_wire::state_call;
 use saltern_wire::state_run::{fingerprint, outline};
 use saltern_wire::{JobId, MinionId, Ordinal, Value};
 use serde_json::json;
@@ -200,12 +201,13 @@ impl DriftTally {
     const RETURNS_MAX: usize = 500;
 
     /// Reads further returns of the plan `jid`. Does nothing if that job has expired, or if it is a
-    /// plan for an earlier revision.
+    /// plan for an earlier revision or for an undo.
     ///
     /// Fails if the tables cannot be read.
     pub fn update(&mut self, tables: &Tables, jid: JobId) -> Result<(), StoreError> {
         let stored = tables.job(&jid)?;
         let stored = stored.filter(|stored| !stored.job.keywords.contains_key(AT_KEYWORD));
+        let stored = stored.filter(|stored| !state_call::is_undo(PLAN, &stored.job.keywords));
         let Some(stored) = stored else { return Ok(()) };
         if self.jid.replace(jid) != Some(jid) {
             self.read.clear();

@@ -16,6 +16,7 @@ use saltern_wire::agent::{CLONED, IgnoreCause, remedy_for_clone};
 use saltern_wire::job::{OutcomeKind, Progress, ReturnRecord};
 use saltern_wire::master::MasterList;
 use saltern_wire::time::human_millis;
+use saltern_wire::undo::UNDONE_TAG;
 use saltern_wire::{JobId, LogIndex, LogicalTime, MinionId, failure};
 
 /// The facts about one minion's part in a job, from which its history is built.
@@ -478,7 +479,9 @@ fn return_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
     };
 
     if facts.progress.0 == Progress::Interrupted {
-        let reason = record.outcome.value.as_str().unwrap_or("the job was interrupted");
+        let value = &record.outcome.value;
+        let undo = value[UNDONE_TAG]["comment"].as_str().and_then(|report| report.lines().next());
+        let reason = value.as_str().or(undo).unwrap_or("the job was interrupted");
         let ended = step(Some(record.recorded), HistoryStepKind::Ended, reason);
 
         // A change of the minion's kind enrols it again, so its kind during the job is unknown.
@@ -523,11 +526,22 @@ fn return_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
     steps
 }
 
+/// Returns whether the minion has undone the state run that `record` reports.
+fn is_undone(record: &ReturnRecord) -> bool {
+    record.outcome.value.get(UNDONE_TAG).is_some()
+}
+
 /// Returns advice for the operator that fits the minion's progress and presence, or `None` if no
 /// action is needed.
 fn remedy(facts: &HistoryFacts) -> Option<String> {
     let HistoryFacts { jid, minion, function, .. } = facts;
     let again = format!("run the job again with `saltern run -L {minion} {function}`");
+    if facts.recorded_return.as_ref().is_some_and(|(record, _)| is_undone(record)) {
+        return Some(format!(
+            "{minion} has undone this run, and does not repeat it automatically; see what stays \
+             with `saltern job show {jid}`, fix the cause, and apply the states again"
+        ));
+    }
     if facts.is_held_by_pause && facts.progress.0 == Progress::Held {
         return Some(format!(
             "the job's rule is paused; resume it with `saltern automation resume`, or end the job \

@@ -32,7 +32,9 @@ use saltern_wire::plan::{
     APPLY_PLAN, AT_KEYWORD, PLAN, PlanId, STAGED_KEYWORD, needs_exact_revisions,
 };
 use saltern_wire::session::CallError;
+use saltern_wire::state_call::is_undo;
 use saltern_wire::stock::STOCK_KEY;
+use saltern_wire::undo::{CONFIRM_KEYWORD, UNDO_ON_FAILURE_KEYWORD};
 use saltern_wire::{Map, Value, catalog};
 use serde::Deserialize;
 
@@ -64,7 +66,7 @@ impl StockPlan {
 }
 
 /// Returns the call of one of Salt's functions that stands for `call`. A call that belongs to no
-/// plan or rollout is returned as it is.
+/// plan or rollout is returned as it is. So is an undo, for which Salt has no function.
 ///
 /// Fails with the reason if Salt cannot do what the call asks for, or if a native minion would
 /// reject an argument. Salt would obey some of those, such as `mock` and `localconfig`.
@@ -72,8 +74,16 @@ pub(crate) fn rewrite(mut call: Invocation) -> Result<Invocation, String> {
     if is_rollout_check(&call.function, &call.keywords) {
         return Ok(Invocation { function: "test.ping".into(), ..Invocation::default() });
     }
-    if !needs_exact_revisions(&call.function, &call.keywords) {
+    if !needs_exact_revisions(&call.function, &call.keywords)
+        || is_undo(&call.function, &call.keywords)
+    {
         return Ok(call);
+    }
+
+    // A rollout has named its stock minions as unguarded. Any other guarded run is refused.
+    if call.keywords.contains_key(HEALTH_KEYWORD) {
+        call.keywords.shift_remove(CONFIRM_KEYWORD);
+        call.keywords.shift_remove(UNDO_ON_FAILURE_KEYWORD);
     }
 
     let period = call.keywords.shift_remove(HEALTH_KEYWORD);

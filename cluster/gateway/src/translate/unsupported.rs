@@ -6,19 +6,23 @@
 use saltern_sls::data::from_json;
 use saltern_wire::binary::UPGRADE;
 use saltern_wire::function::Invocation;
-use saltern_wire::state_call::{LOW, RunMode, StateCall};
+use saltern_wire::state_call::{LOW, RunMode, StateCall, is_undo};
+use saltern_wire::undo::{CONFIRM_KEYWORD, UNDO_KEYWORD, UNDO_ON_FAILURE_KEYWORD};
 
 /// The remedy for a feature that has no counterpart in Salt.
 const ADOPT: &str = "switch the host to the native minion with `saltern migrate adopt`";
 
 /// The arguments of built-in functions that Salt accepts and ignores. Each row has the beginning of
 /// the functions' names, the parameter and the remedy.
-const IGNORED_BY_SALT: [(&str, &str, &str); 8] = [
+const IGNORED_BY_SALT: [(&str, &str, &str); 11] = [
     ("cmd.script", "source_hash", "fetch the script with file.managed, and use cmd.run"),
     ("pkg.", "lock_timeout", "remove it"),
     ("state.", "failhard", "set failhard in the states or in the minion's configuration"),
     ("state.", "strict", "remove it, or target only native minions"),
     ("state.", "time_limit", "remove it, and end a long run with `saltern job kill`"),
+    ("state.", CONFIRM_KEYWORD, "remove it, or target only native minions"),
+    ("state.", UNDO_KEYWORD, ADOPT),
+    ("state.", UNDO_ON_FAILURE_KEYWORD, "remove it, or target only native minions"),
     ("state.run_request", "test", "see the dry run with state.check_request"),
     ("state.sls_id", "exclude", "remove it"),
     ("state.template", "test", "use state.apply or state.high for a dry run"),
@@ -41,6 +45,8 @@ pub(super) fn check_function(call: &Invocation) -> Result<(), String> {
         "schedule.job_status" if !has_arguments => {
             ("the status of all schedules", "run schedule.list")
         }
+        "state.list_undoable" => ("the undo journal", ADOPT),
+        _ if is_undo(function, &call.keywords) => ("undo", ADOPT),
         _ => return Ok(()),
     };
     Err(format!("a stock minion does not support {feature} ({function}); {remedy}"))

@@ -132,6 +132,8 @@ impl Publisher {
             waves: vec![BatchSize::Minions(1), BatchSize::Percentage(10_000)],
             soak_ms: session.rng.random_range(0..300),
             timeout_ms: 3_000,
+            // The period of a guard would keep the short timeout from ever passing.
+            confirm_within_ms: 0,
             ..RolloutRequest::new(PlanId { jid, within: None })
         };
         session.note(Op::Revision { fact: Fact::RolloutStarting });

@@ -77,6 +77,8 @@ async fn roll_out(session: &mut Session, name: &str, earlier: &str) -> anyhow::R
         concurrency: concurrency.map(BatchSize::Minions),
         soak_ms: rng.random_range(0..600),
         timeout_ms: rng.random_range(1_000..3_000),
+        // The period of a guard would keep the short timeout from ever passing.
+        confirm_within_ms: 0,
         approve: rng.random_bool(PROBABILITY),
         back_to: rng.random_bool(0.5).then(|| earlier.into()),
         ..RolloutRequest::new(plan)

@@ -87,7 +87,7 @@ impl Crash {
     pub fn for_job_points(purged_after: u64) -> impl Iterator<Item = Box<dyn Nemesis>> {
         // No workload runs states. The minion's own tests kill a run at each of those points.
         let is_wanted = |point: &Point| {
-            point.program != Program::StateRun
+            !matches!(point.program, Program::StateRun | Program::Guard)
                 && !needs_reactor(point)
                 && !needs_schedules(point)
                 && !tests_isolation(point)

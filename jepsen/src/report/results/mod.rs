@@ -21,9 +21,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 
-/// The planted bugs that no campaign looks for. They test a runbook and the fuzzers.
-const BUGS_FOR_OTHER_TESTS: [Planted; 3] =
-    [Planted::PoisonousEvent, Planted::RowWithKeyUnreadable, Planted::ValueWithKeyUnreadable];
+/// The planted bugs that no campaign looks for. They test a runbook, guarded runs and the fuzzers.
+const BUGS_FOR_OTHER_TESTS: [Planted; 4] = [
+    Planted::PoisonousEvent,
+    Planted::ProbeThroughOldSession,
+    Planted::RowWithKeyUnreadable,
+    Planted::ValueWithKeyUnreadable,
+];
 
 /// The maximum number of violations that a run's summary line spells out. The rest are only
 /// counted.

@@ -17,6 +17,7 @@ mod salt_differences;
 mod salt_workflows;
 mod stalls;
 mod targets;
+mod undo;
 mod unix_socket;
 mod web_actions;
 mod web_ui;

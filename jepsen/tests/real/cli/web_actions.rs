@@ -49,6 +49,7 @@ async fn an_operator_plans_applies_rolls_out_and_runs_from_the_browser() -> anyh
 
         visit.plan_and_apply()?;
         visit.plan_and_roll_out()?;
+        visit.apply_and_undo()?;
         visit.check_for_drift()?;
         visit.dry_run_with_help()?;
         visit.run_in_batches_and_again()?;
@@ -100,6 +101,7 @@ impl Visit {
         self.activate("#do", "Rollout of the highstate to minion-*")?;
         self.browser.wait_for("succeeded")?;
         self.check_files(["two", "two"])?;
+        self.browser.wait_for("Undo…")?;
 
         // The list of jobs has one row for the rollout, and its jobs are beneath that row.
         self.open("/ui/jobs")?;
@@ -109,6 +111,30 @@ impl Visit {
         let text = self.browser.evaluate("document.body.textContent")?;
         ensure!(!text.to_string().contains("__healthy_for__"), "{text}");
         self.check_page("jobs")
+    }
+
+    /// Checks that the page of a job leads to its reverse diffs, and that the undo is guarded.
+    fn apply_and_undo(&mut self) -> anyhow::Result<()> {
+        self.push("three")?;
+        self.make_a_plan()?;
+        self.activate("#apply", "Apply this plan?")?;
+        self.start_job()?;
+
+        self.browser.wait_for("Undo…")?;
+        self.activate("#undo", "Undo a run")?;
+        self.check_page("undo")?;
+        self.start_job()?;
+        self.browser.wait_for("Apply…")?;
+        self.activate("#apply", "Apply this plan?")?;
+        self.browser.wait_for("-three")?;
+        self.check_page("undo-plan")?;
+        self.check_files(["three", "three"])?;
+
+        self.start_job()?;
+        self.browser.wait_for("confirm_within=60")?;
+        self.browser.wait_for("saltern files rollback")?;
+        self.check_files(["two", "two"])?;
+        self.push("two")
     }
 
     /// Uses the documented example of the `program` driver, which keeps a file for each instance.

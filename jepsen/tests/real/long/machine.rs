@@ -47,7 +47,7 @@ after: {salt.function: [name: cmd.run, tgt: web-1, arg: ['{{ note }}'], require:
 ";
 
 /// Starts three masters, and a machine whose minion `web-1` is connected to them.
-async fn start_cluster_with_machine() -> anyhow::Result<(RealCluster, Shell, Machine)> {
+pub(super) async fn start_cluster_with_machine() -> anyhow::Result<(RealCluster, Shell, Machine)> {
     let options = RealClusterOptions {
         masters: 3,
         addresses: master_addresses(3),

@@ -204,8 +204,19 @@ async fn shipped_drills_pass_on_a_healthy_cluster_clean_up_and_are_recorded() ->
     })
     .await?;
     let cluster = check_refusals_and_allow_drills(&mut test_cluster).await?;
+
+    // A lock-out would change this machine's firewall. `long::lockout_drill` runs it elsewhere.
+    let refused = Command::new(&test_cluster.cluster.fleet.binaries().cli)
+        .args(["drill", "plan", "lock-out", "--sacrifice", "minion-4"])
+        .env("SALTERN_SERVER", test_cluster.cluster.fleet.server_list())
+        .output()?;
+    let text = String::from_utf8_lossy(&refused.stdout);
+    let is_refused = refused.status.code() == Some(2) && text.contains("over loopback");
+    ensure!(is_refused, "{}", describe_output(&refused));
+
+    let names = SHORTENED_DRILLS.iter().chain(&WORKLOAD_DRILLS).map(|(name, _)| *name);
     assert_eq!(
-        SHORTENED_DRILLS.iter().chain(&WORKLOAD_DRILLS).map(|(name, _)| *name).collect::<Vec<_>>(),
+        names.chain(["lock-out"]).collect::<Vec<_>>(),
         SHIPPED.iter().map(|(name, _)| *name).collect::<Vec<_>>()
     );
 

@@ -50,7 +50,8 @@ async fn a_change_that_cuts_its_host_off_reaches_one_host() -> anyhow::Result<()
     let plan = shell.run("saltern plan '*' cut -t 120 2>&1 | grep -oP 'saltern apply \\K.*'")?;
 
     // All minions are in one wave, so only the budget keeps the others from starting.
-    let start = format!("saltern apply {plan} --waves 100% --budget 1 --offline-limit 3s --yes");
+    let options = "--waves 100% --budget 1 --offline-limit 3s --confirm-within none";
+    let start = format!("saltern apply {plan} {options} --yes");
     let stopped = shell.check_output(&format!("{start} -o json"), 1, &["lost"])?;
 
     let view: RolloutView = serde_json::from_str(&stopped)?;

@@ -169,7 +169,7 @@ impl Scenario {
         self.write("salt/app.sls", "app: {cmd.run: [name: 'while [ -e LAB ]; do sleep 1; done']}")?;
         self.run("saltern files push salt")?;
         let plan = self.plan("saltern plan minion-2")?;
-        let options = "--waves 100% --time-limit 10s --yes --async -o json";
+        let options = "--waves 100% --time-limit 10s --confirm-within none --yes --async -o json";
         let id = self.text_at(&format!("saltern apply {plan} {options}"), "/id")?;
 
         // The rollback waits for the same run, and so exceeds the time limit too.

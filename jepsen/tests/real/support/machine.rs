@@ -32,6 +32,7 @@ pub fn run_in_network(name: &str, packages: &[&str]) -> anyhow::Result<()> {
 
     // The image and the packages cannot be downloaded from inside the network.
     let mut prepare = script("machine");
+    prepare.arg("-q");
     let output =
         prepare.args(packages.iter().map(|name| format!("-p{name}"))).arg("true").output()?;
     ensure!(output.status.success(), "{}", describe_output(&output));
@@ -157,6 +158,12 @@ impl Machine {
     pub async fn reboot(&self) -> anyhow::Result<()> {
         // The script never ends, so the next one runs only after the boot.
         self.send("systemctl reboot; sleep infinity")?;
+        self.run("true").await.map(drop)
+    }
+
+    /// Ends all processes of the machine at once, and returns when it has booted again.
+    pub async fn cut_power(&self) -> anyhow::Result<()> {
+        self.send("cut-power")?;
         self.run("true").await.map(drop)
     }
 

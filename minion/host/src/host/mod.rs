@@ -25,11 +25,12 @@ pub use write::{CACHE_DIR, Permissions, cache_dir, set_cache_dir};
 
 use crate::limit::Layer;
 use crate::process::{self, LiveTarget, Program, ProgramOutput};
+use crate::undo::{Intent, Reversal};
 use crate::{Context, FunctionError};
 use saltern_wire::Value;
 use saltern_wire::master_options::SaltVersion;
 use std::any::Any;
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -74,9 +75,17 @@ struct RunEnvironment(RefCell<BTreeMap<String, Option<String>>>);
 /// A function that has to succeed before the host is changed.
 pub type BeforeChange = Rc<dyn Fn() -> Result<(), FunctionError>>;
 
-/// The function that [`HostMut::with_before_change`] has installed, if any.
+/// A function that has to record a change in the undo journal before it is made.
+pub type JournalHook = Rc<dyn Fn(&HostMut, Intent<'_>) -> Result<(), FunctionError>>;
+
+/// The functions that are called before each change.
 #[derive(Default)]
-struct ChangeHook(RefCell<Option<BeforeChange>>);
+struct ChangeHooks {
+    journal: RefCell<Option<JournalHook>>,
+    before_change: RefCell<Option<BeforeChange>>,
+    /// Whether the changes being made are part of a call of [`HostMut::reversibly`].
+    is_reversible: Cell<bool>,
+}
 
 /// A collection that holds at most one value of each type.
 #[derive(Default)]
@@ -183,6 +192,11 @@ impl Host {
         self.stopped.clone().drop_guard()
     }
 
+    /// Returns whether changes are recorded in an undo journal, so that their reversals are needed.
+    pub fn is_journaling(&self) -> bool {
+        self.run_data::<ChangeHooks>().journal.borrow().is_some()
+    }
+
     /// Returns whether the run was stopped by dropping a [`StopGuard`].
     pub fn is_stopped(&self) -> bool {
         self.stopped.is_cancelled()
@@ -247,6 +261,12 @@ impl HostMut {
         Self(Host { context, root, tree, cached, run_data, login, live_target, stopped, runtime })
     }
 
+    /// Returns another handle to the same host that has nothing of this run: no state tree, no
+    /// hooks, no user and no variables. Stopping one handle does not stop the other.
+    pub fn detached(&self) -> Self {
+        Self::new(self.context.clone(), self.root(), Rc::new(NoTree))
+    }
+
     /// Sets the user and umask for the programs that this handle runs, until the next call. They
     /// come from the arguments `runas` and `umask`, which every Salt state accepts. A program's own
     /// settings take precedence.
@@ -271,25 +291,65 @@ impl HostMut {
     /// Runs `work`, and calls `hook` before each [change](Self::change) that it makes. If `hook`
     /// fails, that change fails without being made.
     pub fn with_before_change<T>(&self, hook: BeforeChange, work: impl FnOnce() -> T) -> T {
-        let installed = self.run_data::<ChangeHook>();
-        let previous = installed.0.replace(Some(hook));
+        let hooks = self.run_data::<ChangeHooks>();
+        let previous = hooks.before_change.replace(Some(hook));
         let result = work();
-        installed.0.replace(previous);
+        hooks.before_change.replace(previous);
         result
     }
 
-    /// Runs `work`, which changes the host, and then clears the [cache](Host::cached).
+    /// Runs `work`, and passes the description of each of its changes to `hook` first. If `hook`
+    /// fails, that change fails without being made.
+    pub fn with_journal<T>(&self, hook: JournalHook, work: impl FnOnce() -> T) -> T {
+        let hooks = self.run_data::<ChangeHooks>();
+        let previous = hooks.journal.replace(Some(hook));
+        let result = work();
+        hooks.journal.replace(previous);
+        result
+    }
+
+    /// Runs `work` as a [change](Self::change) that `reversals` undo. With none, its programs leave
+    /// nothing behind. Files that it changes through this handle are journaled as usual.
+    ///
+    /// Fails if `work` fails, or without calling it if the reversals cannot be journaled.
+    pub fn reversibly<T>(
+        &self,
+        reversals: &[Reversal],
+        work: impl FnOnce() -> Result<T, FunctionError>,
+    ) -> Result<T, FunctionError> {
+        let hooks = self.run_data::<ChangeHooks>();
+        let was_reversible = hooks.is_reversible.replace(true);
+        let result = self.change_as(Intent::Reversible(reversals), work);
+        hooks.is_reversible.set(was_reversible);
+        result
+    }
+
+    /// Runs `work`, which changes the host, and then clears the [cache](Host::cached). The change
+    /// cannot be undone, unless it is part of a call of [`Self::reversibly`].
     ///
     /// Fails if `work` fails. If the run was stopped, fails without calling `work`.
     pub fn change<T>(
         &self,
         work: impl FnOnce() -> Result<T, FunctionError>,
     ) -> Result<T, FunctionError> {
+        self.change_as(Intent::Unknown, work)
+    }
+
+    /// Announces `intent`, and runs `work`. Every change to the host passes through here.
+    pub(crate) fn change_as<T>(
+        &self,
+        intent: Intent<'_>,
+        work: impl FnOnce() -> Result<T, FunctionError>,
+    ) -> Result<T, FunctionError> {
         if self.is_stopped() {
             return Err(stopped_error());
         }
-        let hook = self.run_data::<ChangeHook>().0.borrow().clone();
-        hook.map_or(Ok(()), |hook| hook())?;
+        let hooks = self.run_data::<ChangeHooks>();
+        let is_covered = matches!(intent, Intent::Unknown) && hooks.is_reversible.get();
+        let journal = hooks.journal.borrow().clone().filter(|_| !is_covered);
+        journal.map_or(Ok(()), |journal| journal(self, intent))?;
+        let before_change = hooks.before_change.borrow().clone();
+        before_change.map_or(Ok(()), |hook| hook())?;
 
         let result = work();
         self.cached.0.take();

@@ -11,6 +11,7 @@
 use super::{HostMut, cannot};
 use crate::FunctionError;
 use crate::paths::{LastLink, ResolvedPath, TemporaryName, none_if_missing};
+use crate::undo::{Extent, Intent};
 use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid, XattrFlags};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Seek};
@@ -157,7 +158,7 @@ impl HostMut {
             Some(metadata) if metadata.is_dir() && self.resolve(&path) == Path::new("/") => {
                 Err(cannot("remove", path)("removing the root directory is not allowed"))
             }
-            Some(_) => self.change_at("remove", &path, ResolvedPath::remove_all),
+            Some(_) => self.change_path("remove", &path, Extent::Tree, ResolvedPath::remove_all),
         }
     }
 
@@ -217,11 +218,7 @@ impl HostMut {
         );
         self.change_at("write", path, |location| {
             // The kernel's files cannot be replaced, only overwritten.
-            if self.root() == Path::new("/")
-                && ["/proc", "/sys"]
-                    .iter()
-                    .any(|kernel_dir| location.path().starts_with(kernel_dir))
-            {
+            if self.is_kernel_file(location) {
                 return overwrite(location, content, Permissions::default());
             }
 
@@ -277,7 +274,7 @@ impl HostMut {
         path: &Path,
         permissions: Permissions,
     ) -> Result<(), FunctionError> {
-        self.change_at("set the owner and mode of", path, |location| {
+        self.change_attributes_at("set the owner and mode of", path, |location| {
             permissions.apply(&location.handle()?)
         })
     }
@@ -292,7 +289,7 @@ impl HostMut {
         path: &Path,
         permissions: Permissions,
     ) -> Result<(), FunctionError> {
-        self.change_below("set the owner and mode of", dir, path, |location| {
+        self.change_below("set the owner and mode of", dir, path, Extent::Attributes, |location| {
             permissions.apply(&location.handle()?)
         })
     }
@@ -302,7 +299,7 @@ impl HostMut {
     ///
     /// Fails if `path` is not inside `dir` or cannot be removed.
     pub fn remove_below(&self, dir: &Path, path: &Path) -> Result<(), FunctionError> {
-        self.change_below("remove", dir, path, ResolvedPath::remove_all)
+        self.change_below("remove", dir, path, Extent::Tree, ResolvedPath::remove_all)
     }
 
     /// Creates `dir`, a directory within [`cache_dir`], so that only the minion can enter it.
@@ -323,9 +320,10 @@ impl HostMut {
         verb: &str,
         dir: &Path,
         path: &Path,
+        extent: Extent,
         work: impl FnOnce(&ResolvedPath<'a>) -> io::Result<()>,
     ) -> Result<(), FunctionError> {
-        let locate_and_run = || {
+        let locate = || {
             let relative = path.strip_prefix(dir).map_err(io::Error::other)?;
             let last = if path == dir { LastLink::Keep } else { LastLink::Follow };
             let mut location = self.resolver().locate(dir, last)?;
@@ -338,13 +336,19 @@ impl HostMut {
                 };
                 location = location.child(name)?;
             }
-            work(&location)
+            Ok(location)
         };
-        self.change(|| none_if_missing(locate_and_run()).map(drop).map_err(cannot(verb, path)))
+        let Some(location) = none_if_missing(locate()).map_err(cannot(verb, path))? else {
+            return Ok(());
+        };
+        self.change_as(self.intent_for(&location, extent), || {
+            none_if_missing(work(&location)).map(drop).map_err(cannot(verb, path))
+        })
     }
 
     /// Resolves `path` and runs `work` on it as a change to the host. A symbolic link in the last
-    /// component is not followed.
+    /// component is not followed. `work` must change no other path, because only this one is
+    /// journaled.
     ///
     /// Fails if the run was stopped. Also fails, with `Cannot VERB PATH: …`, if the path cannot be
     /// resolved or `work` fails.
@@ -354,10 +358,69 @@ impl HostMut {
         path: &Path,
         work: impl FnOnce(&ResolvedPath<'a>) -> io::Result<T>,
     ) -> Result<T, FunctionError> {
-        self.change(|| {
-            let location = self.resolver().locate(path, LastLink::Keep);
-            location.and_then(|location| work(&location)).map_err(cannot(verb, path))
+        self.change_path(verb, path, Extent::Content, work)
+    }
+
+    /// Acts and fails like [`Self::change_at`], for `work` that changes only the owner, the mode or
+    /// the extended attributes.
+    pub fn change_attributes_at<'a, T>(
+        &'a self,
+        verb: &str,
+        path: &Path,
+        work: impl FnOnce(&ResolvedPath<'a>) -> io::Result<T>,
+    ) -> Result<T, FunctionError> {
+        self.change_path(verb, path, Extent::Attributes, work)
+    }
+
+    /// Acts and fails like [`Self::change_at`], for `work` that renames `from` to `to`.
+    pub fn rename_at<'a, T>(
+        &'a self,
+        verb: &str,
+        from: &Path,
+        to: &Path,
+        work: impl FnOnce(&ResolvedPath<'a>, &ResolvedPath<'a>) -> io::Result<T>,
+    ) -> Result<T, FunctionError> {
+        let source = self.resolver().locate(from, LastLink::Keep).map_err(cannot(verb, from))?;
+        let target = self.resolver().locate(to, LastLink::Keep).map_err(cannot(verb, from))?;
+
+        // A directory that is replaced takes its files with it.
+        if target.metadata().is_ok_and(|metadata| metadata.is_dir()) {
+            self.change_as(self.intent_for(&target, Extent::Tree), || Ok(()))?;
+        }
+
+        self.change_as(Intent::Rename { from: &source, to: &target }, || {
+            work(&source, &target).map_err(cannot(verb, from))
         })
+    }
+
+    /// Resolves `path`, and runs `work` as a change to this `extent` of it.
+    fn change_path<'a, T>(
+        &'a self,
+        verb: &str,
+        path: &Path,
+        extent: Extent,
+        work: impl FnOnce(&ResolvedPath<'a>) -> io::Result<T>,
+    ) -> Result<T, FunctionError> {
+        let location = self.resolver().locate(path, LastLink::Keep).map_err(cannot(verb, path))?;
+        self.change_as(self.intent_for(&location, extent), || {
+            work(&location).map_err(cannot(verb, path))
+        })
+    }
+
+    /// Describes a change to `location`. The minion's own cache needs no undo.
+    fn intent_for<'a>(&self, location: &'a ResolvedPath<'a>, extent: Extent) -> Intent<'a> {
+        if self.is_kernel_file(location) {
+            Intent::Unknown
+        } else if location.path().starts_with(cache_dir()) {
+            Intent::Reversible(&[])
+        } else {
+            Intent::Path(location, extent)
+        }
+    }
+
+    fn is_kernel_file(&self, location: &ResolvedPath<'_>) -> bool {
+        self.root() == Path::new("/")
+            && ["/proc", "/sys"].iter().any(|kernel_dir| location.path().starts_with(kernel_dir))
     }
 }
 

@@ -258,7 +258,7 @@ impl<'a> Resolver<'a> {
 }
 
 /// Converts the errors that mean "no such file" to `None`.
-pub(crate) fn none_if_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub fn none_if_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
             Ok(None)

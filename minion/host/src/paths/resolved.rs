@@ -224,7 +224,9 @@ impl<'a> ResolvedPath<'a> {
     }
 
     /// Returns the resolved path of each entry of the directory at this path.
-    fn children(&self) -> io::Result<Vec<Self>> {
+    ///
+    /// Fails if this path is not a readable directory.
+    pub fn children(&self) -> io::Result<Vec<Self>> {
         let inside = self.child(OsStr::new("."))?;
         let child = |name: OsString| Self { path: self.path.join(&name), name, ..inside.clone() };
         Ok(inside.list()?.into_iter().map(child).collect())

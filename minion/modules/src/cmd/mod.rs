@@ -5,6 +5,7 @@
 
 pub(crate) mod script;
 mod states;
+mod undo;
 
 pub(super) use states::STATES;
 

@@ -4,8 +4,9 @@
 //! something. A state can name a second command in `test_name`, which a dry run executes to find
 //! out.
 
-use super::script;
+use super::{script, undo};
 use crate::host::without_password;
+use crate::reversal;
 use crate::{
     Access, Args, Change, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program,
     StateFunction, StateResult, parameters, python,
@@ -70,6 +71,7 @@ type ExecuteFn = fn(&HostMut, &Args) -> Result<StateResult, FunctionError>;
 
 /// Checks the `cmd.run` state, and returns a change that runs the command.
 fn check_command(host: &Host, args: &Args) -> CheckResult {
+    undo::check_command(args)?;
     check_execution(host, args, '"', |host, args| {
         let rendered = super::render_command(host, args, "name")?;
         let program = shell_program(host, &rendered)?.arg(command_line(&rendered));
@@ -80,6 +82,7 @@ fn check_command(host: &Host, args: &Args) -> CheckResult {
 /// Checks the `cmd.script` state. Without `source`, the first word of `name` is the script's URL.
 /// Without `args`, the rest of `name` holds its arguments.
 fn check_script(host: &Host, args: &Args) -> CheckResult {
+    undo::check_script(args)?;
     check_execution(host, args, '\'', |host, args| {
         let name = command_line(args);
         let (source, inline_args) = name.split_once(' ').unwrap_or((&name, ""));
@@ -109,7 +112,7 @@ fn check_script(host: &Host, args: &Args) -> CheckResult {
 /// `quote` is the character around the command in the dry run's comment. If `stateful` has a
 /// `test_name`, a dry run executes that command instead.
 fn check_execution(host: &Host, args: &Args, quote: char, execute: ExecuteFn) -> CheckResult {
-    shell_program(host, args)?;
+    undo::declared(args, &shell_program(host, args)?)?;
     let name = without_password(&command_line(args));
     let predicted = StateResult::new(
         format!("Command {quote}{name}{quote} would have been executed"),
@@ -118,6 +121,10 @@ fn check_execution(host: &Host, args: &Args, quote: char, execute: ExecuteFn) ->
     let test_name = args.list("stateful").iter().find_map(|option| option.get("test_name"));
 
     let dry_run_args = test_name.map(|name| args.clone().with("name", name.clone()));
+
+    // The command of a dry run changes nothing, so there is nothing to undo.
+    let dry_run_args =
+        dry_run_args.map(|args| args.with("undo", Value::Null).with("undo_repeat", false));
     let args = args.clone();
     let apply = move |host: &HostMut| execute(host, &args);
     match dry_run_args {
@@ -186,6 +193,7 @@ fn execute(
     mut program: Program,
     comment: String,
 ) -> Result<StateResult, FunctionError> {
+    let reversals = undo::declared(args, &program)?.map(|call| vec![call]);
     if let Some(root) = args.non_empty_text("root")? {
         program = chroot(program, root);
     }
@@ -198,10 +206,12 @@ fn execute(
     if args.flag("bg", false)? {
         // As in Salt, a background command gets no input and has no time limit.
         let program = Program { stdin: None, timeout: None, ..program };
-        return Ok(StateResult::new(comment, super::start_in_background(host, program)?));
+        let start = || super::start_in_background(host, program);
+        return Ok(StateResult::new(comment, reversal::announce(host, || reversals, start)?));
     }
 
-    let output = super::run_with_success_rules(host, args, program)?;
+    let run = || super::run_with_success_rules(host, args, program);
+    let output = reversal::announce(host, || reversals, run)?;
     let report = StateResult {
         result: Some(output.retcode == 0),
         ..StateResult::new(comment, output.to_value())

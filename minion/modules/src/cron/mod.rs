@@ -12,6 +12,7 @@ use crate::account::ACCOUNT_NAME_CHARS;
 use crate::file::describe_change;
 use crate::host::cannot;
 use crate::limit::{Limit, other_template_engine};
+use crate::reversal;
 use crate::source::ContentSource;
 use crate::validate::{checked_line, checked_word};
 use crate::{
@@ -21,7 +22,12 @@ use crate::{
 use saltern_wire::Value;
 use serde_json::json;
 use std::ops::RangeInclusive;
+use std::path::Path;
 use table::{CronJob, Crontab};
+
+/// The directories of crontabs on Debian and Alpine, on SUSE, and on other systems.
+const SPOOL_DIRS: [&str; 3] =
+    ["/var/spool/cron/crontabs", "/var/spool/cron/tabs", "/var/spool/cron"];
 
 pub(crate) const STATES: &[StateFunction] = &[
     StateFunction {
@@ -175,7 +181,7 @@ fn check_file(host: &Host, args: &Args) -> CheckResult {
     CheckOutcome::needs_change(
         StateResult::new(format!("Crontab for user {user} is set to be updated"), changes.clone()),
         move |host| {
-            host.execute(&crontab(host, &user).arg("-").stdin(new))?;
+            install(host, &user, new)?;
             Ok(StateResult::new(format!("Crontab for user {user} was updated"), changes))
         },
     )
@@ -203,8 +209,24 @@ fn edit_crontab(host: &HostMut, args: &Args, edit: EditFn) -> FunctionResult {
         ));
     }
 
-    host.run(&crontab(host, &user).arg("-").stdin(table.text()))?.checked()?;
+    install(host, &user, table.text())?;
     Ok(json!(outcome).into())
+}
+
+/// Installs `text` as the crontab of `user`.
+///
+/// The crontab is journaled as a file, so that an undo shows its diff and notices a later edit.
+/// cron watches the directory, which only root can read.
+fn install(host: &HostMut, user: &str, text: String) -> Result<(), FunctionError> {
+    let run = || host.execute(&crontab(host, user).arg("-").stdin(text));
+    let spool = SPOOL_DIRS.into_iter().find(|dir| host.is_dir(dir));
+    let Some(spool) = spool.filter(|_| rustix::process::geteuid().is_root()) else { return run() };
+
+    let file = Path::new(spool).join(user);
+    reversal::editing(host, std::slice::from_ref(&file), run)?;
+
+    // Another implementation of cron may have put the crontab elsewhere.
+    if host.is_file(file) { Ok(()) } else { reversal::announce_unknown(host) }
 }
 
 /// Returns the validated `user` argument, which defaults to root.

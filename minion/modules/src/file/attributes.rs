@@ -5,6 +5,7 @@
 
 use crate::host::cannot;
 use crate::paths::LastLink;
+use crate::reversal;
 use crate::{Access, Args, ArgumentError, FunctionError, Host, HostMut, Program};
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -116,7 +117,7 @@ pub(super) fn with_attributes(
         // The rule comes first, because the next run does nothing if the label is right.
         add_policy_rule(host, path, &old, &new)?;
         let flags = rustix::fs::XattrFlags::empty();
-        host.change_at("label", path, |location| {
+        host.change_attributes_at("label", path, |location| {
             Ok(rustix::fs::lsetxattr(location.pinned_path(), SELINUX_XATTR, new.as_bytes(), flags)?)
         })
     });
@@ -156,15 +157,17 @@ fn set_flags(host: &HostMut, path: &Path, desired: &BTreeSet<char>) -> Result<()
 
     let to_option =
         |flag: &char| format!("{}{flag}", if desired.contains(flag) { '+' } else { '-' });
-    let options: Vec<String> =
-        current_flags(host, path)?.symmetric_difference(desired).map(to_option).collect();
-    if !options.is_empty() {
-        host.run(&Program::new("chattr").args(options).path_arg(
-            "",
-            host.path(path),
-            Access::Entry,
-        ))?
-        .checked()?;
+    let current = current_flags(host, path)?;
+    let options: Vec<String> = current.symmetric_difference(desired).map(to_option).collect();
+    if options.is_empty() {
+        return Ok(());
     }
-    Ok(())
+
+    let name = path.to_string_lossy();
+    let former = String::from_iter(current);
+    let arguments = json!({"name": name, "attrs": former, "create": false, "replace": false});
+    let restore = reversal::state(&format!("flags of {name}"), "file.managed", &arguments);
+
+    let chattr = Program::new("chattr").args(options).path_arg("", host.path(path), Access::Entry);
+    host.reversibly(&[restore], || host.execute(&chattr))
 }

@@ -17,6 +17,9 @@ const SAMPLE_BYTES: usize = 512;
 /// The time limit for finding a minimal diff. After it, a longer diff is accepted.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(2);
 
+/// The text that takes the place of a diff with the setting `obfuscate_templates`.
+pub(crate) const OBFUSCATED: &str = "<Obfuscated Template>";
+
 /// Returns the unified diff between `old` and `new` for a state's changes. Returns a short
 /// placeholder instead if `show_changes` is false, or if either content is binary or too large.
 ///
@@ -26,14 +29,19 @@ pub(crate) fn describe_change(
     old: &[u8],
     new: &[u8],
 ) -> Result<String, ArgumentError> {
-    Ok(match [old, new].map(|content| is_binary(content, SAMPLE_BYTES)) {
-        _ if !args.flag("show_changes", true)? => "<show_changes=False>".into(),
+    let is_shown = args.flag("show_changes", true)?;
+    Ok(if is_shown { describe_contents(old, new) } else { "<show_changes=False>".into() })
+}
+
+/// Returns the unified diff between `old` and `new`, or a placeholder for binary or large content.
+pub(crate) fn describe_contents(old: &[u8], new: &[u8]) -> String {
+    match [old, new].map(|content| is_binary(content, SAMPLE_BYTES)) {
         _ if is_large(old) || is_large(new) => "Replace large file".into(),
         [false, false] => unified(&decode(old), &decode(new)),
         [false, true] => "Replace text file with binary file".into(),
         [true, false] => "Replace binary file with text file".into(),
         [true, true] => "Replace binary file".into(),
-    })
+    }
 }
 
 /// Decodes `content` as UTF-8, and each byte that is not valid in UTF-8 as Latin-1.

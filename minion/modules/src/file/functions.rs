@@ -65,9 +65,8 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     }),
     Function::writes("file.rename", |host, args| {
         let to = absolute_path_arg(host, args, "dst")?;
-        host.change_at("rename", absolute_path_arg(host, args, "src")?.as_ref(), |location| {
-            location.rename(&host.resolver().locate(to.as_ref(), LastLink::Keep)?)
-        })?;
+        let from = absolute_path_arg(host, args, "src")?;
+        host.rename_at("rename", from.as_ref(), to.as_ref(), |from, to| from.rename(to))?;
         return_value(true)
     }),
     Function::writes("file.replace", |host, args| {

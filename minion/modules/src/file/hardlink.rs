@@ -74,10 +74,14 @@ fn link(host: &HostMut, path: &Path, target: &Path) -> Result<(), FunctionError>
     let unfinished = path.with_added_extension("saltern~");
     host.remove(&unfinished)?;
 
-    let linked = host.change_at("create the link", path, |location| {
+    host.change_at("create the link", path, |location| {
         let temporary = location.sibling(unfinished.file_name().unwrap_or_default());
         temporary.create_hard_link(&host.resolver().locate(target, LastLink::Keep)?)?;
-        temporary.rename(location)
-    });
-    linked.and(host.remove(&unfinished))
+        let renamed = temporary.rename(location);
+
+        // The temporary name normally is gone. It must not outlast this change, or the undo journal
+        // would take it for an older file.
+        let _ = temporary.remove_file();
+        renamed
+    })
 }

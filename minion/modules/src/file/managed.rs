@@ -249,7 +249,7 @@ impl ManagedFile {
         new: &[u8],
     ) -> Result<String, FunctionError> {
         if host.tree().option("obfuscate_templates")?.is_some() {
-            return Ok("<Obfuscated Template>".into());
+            return Ok(super::OBFUSCATED.into());
         }
         Ok(diff::describe_change(&self.args, old, new)?)
     }
@@ -370,12 +370,9 @@ impl ManagedFile {
             // Run the command with the path of the copy as its last argument.
             let line = format!("{} \"$1\"", command.trim_end());
             let shell = host.grain("shell").unwrap_or("/bin/sh");
-            let finished = host.run(&Program::new(shell).args([
-                "-c",
-                &line,
-                shell,
-                &copy.path().to_string_lossy(),
-            ]))?;
+            let check =
+                Program::new(shell).args(["-c", &line, shell, &copy.path().to_string_lossy()]);
+            let finished = host.reversibly(&[], || host.run(&check))?;
 
             if finished.retcode != 0 {
                 let output: String = [finished.stdout, finished.stderr]

@@ -39,8 +39,8 @@ mod symlink;
 pub(crate) mod text;
 mod tidied;
 
-pub(crate) use diff::describe_change;
 pub use diff::unified as unified_diff;
+pub(crate) use diff::{OBFUSCATED, describe_change, describe_contents};
 pub(crate) use filters::FILTERS;
 pub(crate) use functions::FUNCTIONS;
 pub(crate) use limits::LIMITS;

@@ -11,6 +11,7 @@ use super::content::Content;
 use crate::args::check_options;
 use crate::host::cannot;
 use crate::paths::private_directory;
+use crate::reversal;
 use crate::source::ContentSource;
 use crate::{
     Access, Args, ArgumentError, Change, CheckOutcome, CheckResult, FunctionError, FunctionOutput,
@@ -107,7 +108,7 @@ pub(super) fn run(host: &HostMut, args: &Args) -> FunctionResult {
     let target = absolute_path_arg(host, args, "originalfile")?;
     let patch = Patch::new(host, &target, &content, options)?;
 
-    let output = host.run(&patch.command(host, &["--reject-file=-"]))?;
+    let output = patch.execute(host)?;
     Ok(FunctionOutput { value: output.to_value(), retcode: output.retcode })
 }
 
@@ -142,9 +143,21 @@ impl Patch {
         }
     }
 
+    /// Runs `patch` on the target. Only the patch of a single file can be undone.
+    fn execute(&self, host: &HostMut) -> Result<ProgramOutput, FunctionError> {
+        let run = || host.run(&self.command(host, &["--reject-file=-"]));
+        if host.is_dir(&self.target) {
+            return run();
+        }
+
+        // `patch` leaves a backup if a hunk does not match exactly.
+        let files = [self.target.clone(), self.target.with_added_extension("orig")];
+        reversal::editing(host, &files, run)
+    }
+
     /// Applies the patch, and returns the state's result.
     fn apply(&self, host: &HostMut) -> Result<StateResult, FunctionError> {
-        let output = host.run(&self.command(host, &["--reject-file=-"]))?;
+        let output = self.execute(host)?;
         let changes = output.to_value();
         Ok(match output.checked() {
             Ok(_) => StateResult::new("Patch successfully applied", changes),

@@ -3,7 +3,7 @@
 
 use super::{Ownership, absolute_path_arg, ensure_parent, ownership};
 use crate::host::Permissions;
-use crate::paths::LastLink;
+use crate::reversal;
 use crate::{
     Access, Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program,
     StateResult,
@@ -83,6 +83,9 @@ pub(super) fn touch(host: &Host, args: &Args) -> CheckResult {
                     &missing_parent_message(&path),
                 )?;
                 host.replace(&path, &mut io::empty(), Permissions::default())?;
+            } else {
+                // An undo does not restore times.
+                reversal::announce_unknown(host)?;
             }
 
             // `UTIME_NOW` tells the kernel to use the current time.
@@ -91,7 +94,7 @@ pub(super) fn touch(host: &Host, args: &Args) -> CheckResult {
                 tv_nsec: time.map_or(UTIME_NOW, |_| 0),
             });
             let times = Timestamps { last_access, last_modification };
-            host.change_at("touch", &path, |location| location.set_times(&times))?;
+            host.change_attributes_at("touch", &path, |location| location.set_times(&times))?;
             Ok(report)
         },
     )
@@ -293,21 +296,22 @@ pub(super) fn move_over(
     let aside = to.with_added_extension("saltern-old~");
     let must_move_aside =
         (host.is_dir(from) || host.is_dir(to)) && host.symlink_metadata(to)?.is_some();
-    let was_renamed = host.change_at("move", from, |from| {
-        let to = host.resolver().locate(to, LastLink::Keep)?;
+    let was_renamed = host.rename_at("move", from, to, |from, to| {
         let aside = to.sibling(aside.file_name().unwrap_or_default());
         if must_move_aside {
             to.rename(&aside)?;
         }
-        let Err(error) = from.rename(&to) else { return Ok(true) };
+        let Err(error) = from.rename(to) else {
+            return if must_move_aside { aside.remove_all().map(|()| true) } else { Ok(true) };
+        };
         if must_move_aside {
-            aside.rename(&to)?;
+            aside.rename(to)?;
         }
         if may_copy && error.kind() == ErrorKind::CrossesDevices { Ok(false) } else { Err(error) }
     })?;
 
     if was_renamed {
-        return if must_move_aside { host.remove(aside) } else { Ok(()) };
+        return Ok(());
     }
 
     // The paths are on different file systems, so copy the source and then remove it.
@@ -315,7 +319,8 @@ pub(super) fn move_over(
         let copy =
             // `-a` preserves all attributes, and `-T` copies to the path instead of into it.
             Program::new("cp").args(["-aT", "--"]).path_arg("", host.path(from), Access::Entry);
-        host.execute(&copy.path_arg("", host.path(unfinished), Access::Entry))
+        let copy = copy.path_arg("", host.path(unfinished), Access::Entry);
+        reversal::editing(host, &[unfinished.into()], || host.execute(&copy))
     })?;
     host.remove(from)
 }

@@ -6,6 +6,7 @@
 use super::entries::{Difference, Notation};
 use super::{NAME_PUNCTUATION, Settings, parse_listing, words};
 use crate::pending_step::PendingStep;
+use crate::reversal::{self, Reversal};
 use crate::{
     Args, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program, StateFunction,
     StateResult, parameters, server_state,
@@ -13,6 +14,7 @@ use crate::{
 use saltern_wire::master_options::SaltVersion;
 use saltern_wire::{Map, Value};
 use serde_json::json;
+use std::path::PathBuf;
 
 pub(crate) const STATES: &[StateFunction] = &[
     server_state!(
@@ -63,6 +65,8 @@ struct Plan<'a> {
     current: Settings,
     /// The file that firewalld creates for the zone or service, if that does not exist yet.
     new_file: Option<String>,
+    /// The file of the zone or service, and the backup that firewalld makes of it.
+    files: [PathBuf; 2],
     commands: Vec<Program>,
     /// The commands that remove entries or replace ports. They run after `commands`, so that no
     /// list loses an entry if firewalld rejects an addition.
@@ -136,12 +140,14 @@ impl<'a> Plan<'a> {
         let name = args.word("name", NAME_PUNCTUATION)?;
         let permanent = |option: String| host.tool("firewall-cmd --permanent").arg(option);
         let key = blake3::hash(name.as_bytes());
+        let file = format!("/etc/firewalld/{kind}s/{name}.xml");
         let mut plan = Self {
             host,
             name: name.clone(),
             selected: permanent(format!("--{kind}={name}")),
             current: Settings::new(),
             new_file: None,
+            files: [file.clone().into(), format!("{file}.old").into()],
             commands: Vec::new(),
             pruning: Vec::new(),
             reload: PendingStep::new(&format!("firewalld-unloaded-{kind}-{key}")),
@@ -151,7 +157,7 @@ impl<'a> Plan<'a> {
 
         let names = words(&host.output(&permanent(format!("--get-{kind}s")))?);
         if !names.contains(&name) {
-            plan.new_file = Some(format!("/etc/firewalld/{kind}s/{name}.xml"));
+            plan.new_file = Some(file);
             plan.commands.push(permanent(format!("--new-{kind}={name}")));
             plan.note(&name, if kind == "zone" { names.into() } else { Value::Null }, json!(name));
             return Ok(plan);
@@ -265,7 +271,16 @@ impl<'a> Plan<'a> {
 
     fn into_outcome(self) -> CheckResult {
         let Self {
-            host, name, new_file, commands, pruning, reload, set_default, mut changes, ..
+            host,
+            name,
+            new_file,
+            files,
+            commands,
+            pruning,
+            reload,
+            set_default,
+            mut changes,
+            ..
         } = self;
         if changes.is_empty() {
             if !reload.is_recorded(host) {
@@ -278,17 +293,22 @@ impl<'a> Plan<'a> {
         let comment = format!("Configuration for '{name}' will change.");
         CheckOutcome::needs_change(StateResult::new(comment, changes.clone()), move |host| {
             reload.record(host)?;
-            let changed = commands.iter().chain(&pruning).try_for_each(|step| host.execute(step));
+            let changed = reversal::editing(host, &files, || {
+                commands.iter().chain(&pruning).try_for_each(|step| host.execute(step))
+            });
             if let (Err(_), Some(file)) = (&changed, &new_file) {
                 discard_if_empty(host, file)?;
             }
             changed?;
 
-            host.execute(&host.tool("firewall-cmd --reload"))?;
+            reload_rules(host)?;
             reload.clear(host)?;
 
             if let Some(command) = set_default {
-                host.execute(&command)?;
+                let former = changes["default"]["old"].as_str();
+                let restore = host.tool("firewall-cmd --set-default-zone").args(former);
+                let restore = reversal::program("default zone of firewalld", &restore);
+                host.reversibly(&[restore], || host.execute(&command))?;
             }
             Ok(StateResult::new(format!("'{name}' was configured."), changes))
         })
@@ -302,5 +322,15 @@ fn discard_if_empty(host: &HostMut, file: &str) -> Result<(), FunctionError> {
         return Ok(());
     }
     host.remove(file)?;
-    host.execute(&host.tool("firewall-cmd --reload"))
+    reload_rules(host)
+}
+
+/// Makes firewalld load its permanent configuration. An undo repeats this.
+fn reload_rules(host: &HostMut) -> Result<(), FunctionError> {
+    let program = host.tool("firewall-cmd --reload");
+    let reload = reversal::reload(reversal::program("firewalld", &program));
+
+    // With the subject of the service, an undo that stops firewalld leaves out the reload.
+    let again = Reversal { subject: "service firewalld".into(), ..reload };
+    host.reversibly(&[again], || host.execute(&program))
 }

@@ -5,8 +5,10 @@
 //! killed after changing the rules but before saving them, the next run saves them.
 
 mod rule;
+mod undo;
 
 use crate::python::{self, Regex};
+use crate::reversal;
 use crate::validate::join_lines;
 use crate::{
     Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program,
@@ -90,9 +92,12 @@ fn declarations(args: &Args) -> Result<Vec<Args>, ArgumentError> {
 /// of the state's `rules` argument may have shifted the positions in the chain.
 fn apply(host: &HostMut, args: &Args, compare: CompareFn) -> Result<(), FunctionError> {
     let filter = FilterTable::new(host, args)?;
-    compare(&filter)?
-        .iter()
-        .try_for_each(|arguments| host.execute(&filter.iptables.clone().args(arguments)))
+    for command in compare(&filter)? {
+        let program = filter.iptables.clone().args(&command);
+        let reversals = || Some(vec![undo::reverse(&filter, &command)?]);
+        reversal::announce(host, reversals, || host.execute(&program))?;
+    }
+    Ok(())
 }
 
 /// Writes the kernel's rules to the file that `save` selects, unless that file is up to date.
@@ -108,6 +113,7 @@ struct FilterTable<'a> {
     host: &'a Host,
     args: &'a Args,
     is_ipv6: bool,
+    table: &'static str,
     /// The base command, which already selects the table.
     iptables: Program,
 }
@@ -121,7 +127,7 @@ impl<'a> FilterTable<'a> {
         let iptables = host
             .tool(if is_ipv6 { "ip6tables" } else { "iptables" })
             .args(["--wait", "--table", table]);
-        Ok(Self { host, args, is_ipv6, iptables })
+        Ok(Self { host, args, is_ipv6, table, iptables })
     }
 
     /// Describes the pending work for a dry run: the `iptables` commands that `compare` returns or,

@@ -16,7 +16,7 @@ const INVISIBLE: &str = "_netdev actimeo auto backup-volfile-servers bg bind com
 
 /// Pairs of an option that the kernel does not report and its opposite. The first is in effect if
 /// the second is absent.
-const OPPOSITES: [(&str, &str); 6] = [
+pub(super) const OPPOSITES: [(&str, &str); 6] = [
     ("async", "sync"),
     ("atime", "noatime"),
     ("dev", "nodev"),

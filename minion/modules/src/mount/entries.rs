@@ -3,7 +3,7 @@
 
 use super::active::{ActiveMount, is_path};
 use super::fstab::{self, FstabEntry, unescaped};
-use super::{mount, read_fstab};
+use super::{mount, read_fstab, undo};
 use crate::validate::checked_line;
 use crate::{Access, Args, CheckOutcome, CheckResult, FunctionError, Host, StateResult};
 use serde_json::json;
@@ -48,7 +48,7 @@ pub(super) fn present(host: &Host, args: &Args) -> CheckResult {
     CheckOutcome::needs_change(StateResult::new(predicted, changes.clone()), move |host| {
         // Mount first, because a run that finds the entry mounts nothing. As in Salt, the entry is
         // written even if mounting fails.
-        let mounted = program.map(|program| host.execute(&program));
+        let mounted = program.map(|program| undo::execute(host, &program));
         host.write(&path, text, 0o644)?;
 
         let comment = format!("{fs_file} entry {past} in {path}.");

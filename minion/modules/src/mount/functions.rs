@@ -4,7 +4,7 @@
 //! a space in a mount point, as Salt does.
 
 use super::fstab::{self, FstabEntry, unescaped};
-use super::{MountSteps, desired_entry, mount, read_fstab, swap};
+use super::{MountSteps, desired_entry, mount, read_fstab, swap, undo};
 use crate::file::{Ownership, absolute_path_arg};
 use crate::validate::checked_line;
 use crate::{Access, Args, Function, FunctionError, FunctionResult, Host, HostMut};
@@ -209,5 +209,5 @@ fn umount(host: &HostMut, args: &Args) -> FunctionResult {
 
     let umount = host.tool("umount").args(args.switches(&[("lazy", "--lazy")])?).arg("--");
     let umount = umount.path_arg("", target, Access::ByName).runas(args.non_empty_line("user")?);
-    host.execute(&umount).map(|()| json!(true).into())
+    undo::execute(host, &umount).map(|()| json!(true).into())
 }

@@ -11,6 +11,7 @@ mod entries;
 mod fstab;
 mod functions;
 mod swap;
+mod undo;
 
 pub(crate) use functions::FUNCTIONS;
 
@@ -86,7 +87,7 @@ impl MountSteps {
         if let Some((path, owner)) = self.mount_point {
             host.create_dirs_with(path.as_ref(), owner.permissions(host)?)?;
         }
-        self.programs.iter().try_for_each(|program| host.execute(program))?;
+        self.programs.iter().try_for_each(|program| undo::execute(host, program))?;
         self.fstab.map_or(Ok(()), |(path, text)| host.write(path, text, 0o644))
     }
 }

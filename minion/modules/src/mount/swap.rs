@@ -3,6 +3,7 @@
 use super::fstab::{FstabEntry, unescaped};
 use super::read_fstab;
 use crate::file::absolute_path_arg;
+use crate::reversal;
 use crate::validate::checked_line;
 use crate::{
     Access, Args, CheckOutcome, CheckResult, FunctionError, FunctionResult, Host, HostMut,
@@ -36,7 +37,10 @@ fn stats(host: &Host, path: &str) -> Result<Option<Value>, FunctionError> {
 /// Activates the swap space at `path`, and returns its entry of [`active`].
 fn activate(host: &HostMut, path: &str, args: &Args) -> Result<Value, FunctionError> {
     let priority = args.integer::<i32>("priority")?.map(|number| format!("--priority={number}"));
-    host.execute(&host.tool("swapon").args(priority).path_arg("", path, Access::ByName))?;
+    let swapon = host.tool("swapon").args(priority).path_arg("", path, Access::ByName);
+    let restore =
+        reversal::function(&format!("swap {path}"), "mount.swapoff", &json!({"name": path}));
+    host.reversibly(&[restore], || host.execute(&swapon))?;
     Ok(stats(host, path)?.unwrap_or_else(|| json!({})))
 }
 
@@ -103,9 +107,14 @@ pub(super) fn swapon(host: &HostMut, args: &Args) -> FunctionResult {
 /// Implements `mount.swapoff`, which returns `null` if the swap space was not active.
 pub(super) fn swapoff(host: &HostMut, args: &Args) -> FunctionResult {
     let name = absolute_path_arg(host, args, "name")?;
-    if stats(host, &name)?.is_none() {
-        return Ok(Value::Null.into());
-    }
-    host.execute(&host.tool("swapoff").path_arg("", name, Access::ByName))?;
+    let Some(former) = stats(host, &name)? else { return Ok(Value::Null.into()) };
+
+    // Only the kernel assigns negative priorities.
+    let priority = former["priority"].as_str().and_then(|text| text.parse::<u32>().ok());
+    let arguments = json!({"name": name, "priority": priority});
+    let restore = reversal::function(&format!("swap {name}"), "mount.swapon", &arguments);
+
+    let swapoff = host.tool("swapoff").path_arg("", name, Access::ByName);
+    host.reversibly(&[restore], || host.execute(&swapoff))?;
     Ok(json!(true).into())
 }

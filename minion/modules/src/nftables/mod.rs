@@ -7,12 +7,14 @@
 mod functions;
 mod rule;
 mod states;
+mod undo;
 
 pub(crate) use functions::FUNCTIONS;
 pub(crate) use rule::{LIMITS, RULE_ARGUMENTS};
 pub(crate) use states::STATES;
 
 use crate::file::absolute_path_arg;
+use crate::reversal;
 use crate::validate::join_lines;
 use crate::{Args, ArgumentError, FunctionError, Host, HostMut};
 use saltern_wire::{Decoder, Value};
@@ -259,7 +261,8 @@ fn table_texts(host: &Host, family: &str) -> Result<Vec<String>, FunctionError> 
 
 /// Runs `commands` in one transaction, so that all or none of them take effect.
 fn run(host: &HostMut, commands: &[String]) -> Result<(), FunctionError> {
-    host.execute(&host.tool("nft --file -").stdin(join_lines(commands)))
+    let nft = host.tool("nft --file -").stdin(join_lines(commands));
+    reversal::announce(host, || undo::reversals(host, commands), || host.execute(&nft))
 }
 
 /// Returns the file of saved rules that `argument` names, or Salt's default file.

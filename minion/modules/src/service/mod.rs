@@ -15,11 +15,16 @@ mod sysv;
 pub(crate) use functions::FUNCTIONS;
 pub(crate) use states::STATES;
 
+use crate::reversal::{self, CallKind, Reversal, UndoPhase};
 use crate::{Args, ArgumentError, FunctionError, Host, HostMut, Limit};
+use serde_json::json;
 use std::collections::BTreeSet;
 
 /// A file that exists only while OpenRC is running.
 const OPENRC_MARKER: &str = "/run/openrc/softlevel";
+
+/// The hidden argument that marks a restart or reload as a step of an undo.
+const UNDOING_ARGUMENT: &str = "__undoing__";
 
 /// The features of Salt's `service` module that are not built in.
 pub(crate) const LIMITS: &[Limit] = &[
@@ -119,5 +124,51 @@ fn is_available(host: &Host, args: &Args) -> Result<bool, FunctionError> {
 /// Performs `action` on the service that `args` names.
 fn perform(host: &HostMut, args: &Args, action: Action) -> Result<(), FunctionError> {
     let name = name(args)?;
-    provider(host)?.perform(host, &name, action, args)
+    let provider = provider(host)?;
+    let reversals = || {
+        let former = provider.status(host, &name, args).ok()?;
+        Some(Vec::from_iter(reverse(&name, action, former, args)))
+    };
+    reversal::announce(host, reversals, || provider.perform(host, &name, action, args))
+}
+
+/// Returns the call that reverses `action` on the service `name`, whose status is still `former`.
+/// Returns `None` if the action has no effect.
+fn reverse(name: &str, action: Action, former: Status, args: &Args) -> Option<Reversal> {
+    let subject = format!("service {}", name.trim_end_matches(".service"));
+    let was_up = former.running || former.in_transition;
+    let mut arguments = reversal::inherit(args, "name sig init_delay no_block runlevels");
+
+    let verb = match (action, was_up) {
+        (Action::Enable | Action::Disable, _) => {
+            let was_enabled = former.enabled.filter(|was| *was != (action == Action::Enable))?;
+            let verb = if was_enabled { "enabled" } else { "disabled" };
+            let subject = format!("{subject} at boot");
+            let call = reversal::state(&subject, &format!("service.{verb}"), &arguments);
+            return Some(Reversal { summary: format!("{verb} {name}"), ..call });
+        }
+        (Action::Start | Action::Restart | Action::ForceReload, false) => {
+            let summary = format!("stopped {name}");
+            return Some(Reversal::state(
+                UndoPhase::Stop,
+                subject,
+                summary,
+                "service.dead",
+                &arguments,
+            ));
+        }
+        (Action::Stop | Action::Reload, false) => return None,
+        (Action::Start, true) if former.running => return None,
+        (Action::Stop, true) => "started",
+        (Action::Start | Action::Restart, true) => "restarted",
+        (Action::Reload | Action::ForceReload, true) => "reloaded",
+    };
+
+    // The reaction to `watch` also starts a service that the change has brought down.
+    arguments["reload"] = json!(matches!(action, Action::Reload | Action::ForceReload));
+    arguments["force"] = json!(action == Action::ForceReload);
+    arguments[UNDOING_ARGUMENT] = json!(true);
+    let summary = format!("{verb} {name}");
+    let call = Reversal::state(UndoPhase::Repeat, subject, summary, "service.running", &arguments);
+    Some(Reversal { kind: CallKind::Watch, ..call })
 }

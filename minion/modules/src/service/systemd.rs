@@ -1,7 +1,9 @@
 //! Manages systemd services through `systemctl`.
 
-use super::{Action, Provider, Selection, Status, sysv};
+use super::{Action, Provider, Selection, Status, UNDOING_ARGUMENT, sysv};
+use crate::reversal;
 use crate::{Args, FunctionError, Host, HostMut};
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -99,6 +101,12 @@ impl Provider for Systemd {
             reload_units(host)?;
         }
 
+        // The undone change may have made the unit reach its start limit. The exit code is ignored,
+        // because the command fails for a unit that is not loaded.
+        if args.internal(UNDOING_ARGUMENT).is_some() {
+            host.run(&host.tool("systemctl reset-failed").arg(unit_name(name)))?;
+        }
+
         let systemctl = host
             .tool("systemctl")
             .args(args.switches(&[("no_block", "--no-block")])?)
@@ -153,7 +161,10 @@ pub(super) fn show(
 
 /// Makes systemd read all unit files again. Fails if `systemctl daemon-reload` fails.
 pub(super) fn reload_units(host: &HostMut) -> Result<(), FunctionError> {
-    host.run(&host.tool("systemctl daemon-reload"))?.checked().map(drop)
+    let again = reversal::function("systemd", "service.systemctl_reload", &json!({}));
+    host.reversibly(&[reversal::reload(again)], || {
+        host.execute(&host.tool("systemctl daemon-reload"))
+    })
 }
 
 /// Returns whether the unit is masked, either until the next boot (if `runtime` is true) or
@@ -173,9 +184,12 @@ pub(super) fn set_masked(
     runtime: bool,
 ) -> Result<(), FunctionError> {
     let systemctl = host.tool(if masked { "systemctl mask" } else { "systemctl unmask" });
-    host.run(&systemctl.args(runtime.then_some("--runtime")).arg(unit_name(name)))?
-        .checked()
-        .map(drop)
+    let systemctl = systemctl.args(runtime.then_some("--runtime")).arg(unit_name(name));
+
+    let former = if is_masked(host, name, runtime) { "service.masked" } else { "service.unmasked" };
+    let arguments = json!({"name": name, "runtime": runtime});
+    let restore = reversal::state(&format!("mask of service {name}"), former, &arguments);
+    host.reversibly(&[restore], || host.execute(&systemctl))
 }
 
 /// Returns the unit's existing masks that the arguments `unmask` and `unmask_runtime` ask to

@@ -30,7 +30,7 @@ const READ: &[(&str, &str)] = &[
         "cmd.",
         "encoded_cmd ignore_retcode ignore_timeout log_callback output_encoding pillar \
          pillar_override pillarenv redirect_stderr reset_system_locale rstrip stdin_raw_newlines \
-         template windows_codepage",
+         template undo undo_repeat windows_codepage",
     ),
     ("cmd.script cmd.wait_script", "args retcode source_hash"),
     ("docker_container.run", "networking_config platform use_config_proxy"),

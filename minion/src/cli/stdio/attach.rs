@@ -27,6 +27,7 @@ use saltern_tunnel::{Stream, Tunnel};
 use saltern_wire::MinionId;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::enrolment::EnrolmentSecret;
+use saltern_wire::undo::ATTACHED_GRAIN;
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
@@ -102,7 +103,8 @@ async fn attach(
 
     let mut stop_signals = StopSignals::listen().map_err(MinionCliError::other)?;
     let data_dir = config.data_dir.clone();
-    let agent = start_agent(config, Arc::new(TunnelTransport::new(tunnel.clone())))?;
+    let is_attached = true;
+    let agent = start_agent(config, Arc::new(TunnelTransport::new(tunnel.clone())), is_attached)?;
     let result = tokio::select! {
         result = report(&agent, log, stream) => result,
         () = saltern_states::masters::serve(&data_dir, agent.relay()) => Ok(()),
@@ -124,8 +126,9 @@ fn configure(start: &AttachStart) -> Result<Config, MinionCliError> {
         )));
     }
 
-    let mut keys =
-        roster::keys(&start.minion_opts, &start.grains).map_err(MinionCliError::config)?;
+    let mut grains = start.grains.clone();
+    grains.insert(ATTACHED_GRAIN.into(), true.into());
+    let mut keys = roster::keys(&start.minion_opts, &grains).map_err(MinionCliError::config)?;
     keys.id = Some(start.id.to_string());
     keys.master = Some(OneOrMany::Many(start.masters.iter().map(ToString::to_string).collect()));
     keys.log_level.get_or_insert_with(|| "warn".into());

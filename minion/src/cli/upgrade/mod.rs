@@ -28,7 +28,9 @@ use crate::modules::job_processes;
 use futures::FutureExt;
 use rustix::process::{Pid, Signal, WaitOptions};
 use saltern_states::masters::{Relay, Request, Response};
+use saltern_states::undo::unconfirmed_run;
 use saltern_states::upgrade::{Attempt, OWN_PROGRAM, Phase, Programs, UpgradeRequest};
+use saltern_system::signals::exec_unless_stopping;
 use saltern_system::stdio::print_warning;
 use saltern_wire::Value;
 use saltern_wire::session::KeyStatus;
@@ -65,7 +67,7 @@ pub(super) struct Orphaned;
 impl Upgrades {
     /// Finds out whether this process is the new agent of an upgrade, and adjusts `config` if it is
     /// on trial. Records any other unfinished upgrade as failed. The caller must hold the lock of
-    /// the data directory, and must not have started a process yet.
+    /// the data directory, and must not have started a job yet.
     ///
     /// Fails if this process was started for a trial that nothing watches any more.
     pub(super) fn open(config: &mut Config) -> Result<Self, Orphaned> {
@@ -84,6 +86,11 @@ impl Upgrades {
             begin,
             begun,
         };
+
+        // This process may have started a guard before its program was replaced.
+        if unconfirmed_run(&config.data_dir).is_some() {
+            upgrades.inherited = job_processes::own_children().unwrap_or_default();
+        }
 
         // A damaged record is no reason to stay offline, and the next upgrade replaces it.
         let attempt = upgrades.programs.attempt().ok().flatten();
@@ -183,6 +190,14 @@ pub(super) fn hand_over(data_dir: &Path) {
         "saltern-minion: cannot start {}: {error}; using the installed program instead",
         program.display()
     ));
+}
+
+/// Replaces this process with a new start of its program. Returns only if that fails.
+pub(super) fn start_again() -> std::io::Error {
+    // The kernel names a process after the path that it has executed.
+    let program = std::fs::read_link(OWN_PROGRAM).ok().filter(|path| path.exists());
+    let program = program.unwrap_or_else(|| OWN_PROGRAM.into());
+    exec_unless_stopping(&mut with_own_arguments(&program))
 }
 
 /// Returns a command that runs `program` with the command line of this process. That includes the

@@ -6,6 +6,7 @@
 use super::{Upgrades, record, with_own_arguments};
 use crate::cli::watchdog;
 use crate::dir::{DataDirLock, lock};
+use crate::guard::process::SYSTEMD_VARIABLES;
 use rustix::process::{Pid, Signal, kill_process};
 use saltern_states::upgrade::{Attempt, Phase, Programs};
 use saltern_system::signals::{StopSignals, exec_unless_stopping};
@@ -37,9 +38,6 @@ const LOG_TAIL_BYTES: usize = 2048;
 
 /// The maximum number of log lines that the reason for a failure quotes.
 const LOG_TAIL_LINES: usize = 5;
-
-/// The variables through which a process talks to systemd. Only the main process may do that.
-const SYSTEMD_VARIABLES: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"];
 
 /// The end of an upgrade that has not replaced this process.
 pub(in crate::cli) enum Ending {

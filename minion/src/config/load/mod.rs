@@ -10,6 +10,7 @@ use saltern_config_loader::{ConfigLoadError, Schema};
 use saltern_states::definitions::{Kind, check_configured};
 use saltern_wire::io::{Address, AddressError, TransportKind};
 use saltern_wire::limits::{STATISTICS_INTERVAL_MS_MAX, STATISTICS_INTERVAL_MS_MIN};
+use saltern_wire::undo::check_period;
 use saltern_wire::{Map, MinionId, Value};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -108,6 +109,14 @@ pub(crate) fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, C
     }
 
     config.states.is_masterless = config.states.local && config.masters.is_empty();
+
+    if let Some(seconds) = keys.state_confirm_within_seconds {
+        let key = "state_confirm_within_seconds";
+        check_period(Duration::from_secs(seconds)).map_err(|error| invalid(key, &error))?;
+        if config.states.is_masterless {
+            return Err(invalid(key, &"only a master can confirm a run; remove this key"));
+        }
+    }
 
     if let Some(value) = &keys.publish_port {
         config.publish_port = PublishPort::parse(value, &config.masters)
@@ -438,6 +447,8 @@ mod tests {
             ("ping_interval_ms: 9\n", "9 is out of range; use 10 to 10000"),
             ("ping_interval_ms: 11000\n", "out of range; use 10 to 10000"),
             ("statistics_interval: 9\n", "9 is out of range; use 10 to 1800 seconds"),
+            ("state_confirm_within_seconds: 9\n", "choose a period from"),
+            ("state_confirm_within_seconds: 60\nfile_client: local\n", "only a master can confirm"),
             ("mine_interval: soon\n", ":1:"),
             ("schedule: {a: {hours: 1}}\n", "invalid schedule: \"a\": `function` is missing"),
             ("beacons: {status: [netdev: [all]]}\n", "invalid beacons: \"status\": the beacon"),

@@ -81,6 +81,11 @@ impl SocketMasters {
         }
     }
 
+    /// Opens a connection to the agent. Fails if no agent is listening.
+    pub fn connect(&self) -> io::Result<UnixStream> {
+        with_address(&self.data_dir, UnixStream::connect)
+    }
+
     /// Reads the agent's response to the end of the stream and decodes it.
     fn read_response(&self, mut stream: UnixStream) -> io::Result<Response> {
         let mut bytes = Vec::new();
@@ -104,7 +109,7 @@ impl SocketMasters {
     /// Connects to the agent and sends an encoded request. Returns the stream from which to read
     /// the response.
     fn write(&self, request: &[u8]) -> io::Result<UnixStream> {
-        let mut stream = with_address(&self.data_dir, UnixStream::connect)?;
+        let mut stream = self.connect()?;
         stream.write_all(request)?;
         stream.shutdown(Shutdown::Write)?;
         Ok(stream)

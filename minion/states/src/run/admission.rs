@@ -260,7 +260,7 @@ impl Engine {
                 | "apply_plan"
                 | "deploy"
         );
-        if !is_checked {
+        if !is_checked || options.undoes.is_some() {
             return Ok(None);
         }
 

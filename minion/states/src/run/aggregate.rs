@@ -12,6 +12,7 @@ use saltern_sls::data::python_str;
 use saltern_sls::run::Run;
 use saltern_wire::{Map, StateResult, Value};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The only state function that is aggregated.
 const FUNCTION: &str = "pkg.installed";
@@ -55,8 +56,13 @@ impl Aggregate {
         let states = run.upcoming().take(group.len());
         let promises: Vec<_> =
             states.map(|state| engine.promise(state, &run.reactors_of(state))).collect();
-        let report =
-            engine.with_promises(&promises, || function.run(&engine.host, &arguments, dry_run));
+        let states = run.upcoming().take(group.len());
+        let recordings: Vec<_> = states
+            .filter_map(|state| engine.record_state(&Arc::new(state.clone()), None))
+            .collect();
+        let report = engine.with_promises(&promises, || {
+            engine.with_recording(&recordings, || function.run(&engine.host, &arguments, dry_run))
+        });
         self.0 = group.iter().map(|(tag, _)| (tag.clone(), Map::new())).collect();
 
         for (package, change) in report.changes.as_object().into_iter().flatten() {
@@ -68,9 +74,12 @@ impl Aggregate {
             self.0.entry(owner.clone()).or_default().insert(package.clone(), change.clone());
         }
 
-        for ((tag, _), promise) in group.iter().zip(&promises) {
-            let changes = self.0.get(tag).cloned().unwrap_or_default();
-            engine.review_promise(promise, &StateResult::new("", changes));
+        for (position, (tag, _)) in group.iter().enumerate() {
+            let mut share = StateResult::new("", self.0.get(tag).cloned().unwrap_or_default());
+            engine.review_promise(&promises[position], &share);
+            if let Some(recording) = recordings.get(position).filter(|_| !report.is_failure()) {
+                recording.finish(&engine.host, &mut share);
+            }
         }
     }
 

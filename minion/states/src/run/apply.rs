@@ -33,7 +33,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Salt's return code for a run in which a state failed.
-const RETCODE_FAILED: i32 = 2;
+pub(super) const RETCODE_FAILED: i32 = 2;
 
 /// The option that maps state functions, state modules or `*` to the targets of the minions on
 /// which those states may run.
@@ -46,7 +46,7 @@ pub(super) struct Applying<'a> {
     pub options: &'a RunOptions<'a>,
     pub ending: &'a Ending,
     pub mode: Mode,
-    lock: Option<RunLock>,
+    pub lock: Option<RunLock>,
     pub freeze: FreezeWatch,
     pub reboots: Reboots,
     /// The files that the states come from. It is empty in a run that continues after a reboot.
@@ -153,6 +153,18 @@ impl<'a> Applying<'a> {
                 last_progress = progress;
             }
 
+            // A guarded run whose period is over lets its running states finish, and then stops.
+            let recording = engine.recording().filter(|_| run.is_between_states());
+            if let Some(reason) =
+                recording.as_ref().and_then(|one| one.reason_to_stop(&engine.host))
+            {
+                if parallel.is_empty() {
+                    self.ending.end_run(reason);
+                }
+                drop(engine.host.sleep(POLL_INTERVAL));
+                continue;
+            }
+
             // After a freeze, every remaining state fails without running. A state that has begun
             // may make all of its calls, so that its result is true.
             if !test
@@ -198,7 +210,7 @@ impl<'a> Applying<'a> {
 
             // Do not aggregate package installations with `failhard` or while a saved plan is
             // enforced, because later states may never run.
-            if !test && !mock && !failhard && !has_global_conditions && !observer.is_guarded() {
+            if !test && !mock && !failhard && !has_global_conditions && !observer.enforces_plan() {
                 aggregate.install(engine, &run, aggregate_by_default);
             }
 
@@ -404,13 +416,20 @@ impl Engine {
         // The reactions to a change are recorded before it is made.
         let reactors = if call.test { &[] } else { call.reactors.as_slice() };
         let promise = self.promise(&call.state, reactors);
-        let report = self.with_promises(std::slice::from_ref(&promise), || {
-            if self.is_bridged(&call.state) {
-                self.call_state_in_salt(call)
-            } else {
-                self.call_built_in(call, reboots)
-            }
+        let recording =
+            if call.test { None } else { self.record_state(&call.state, promise.stamp) };
+        let undoing = self.undoing.borrow().clone();
+        let work = || match undoing {
+            Some(undo) => self.call_step(&undo, &call),
+            None if self.is_bridged(&call.state) => self.call_state_in_salt(call),
+            None => self.call_built_in(call, reboots),
+        };
+        let mut report = self.with_promises(std::slice::from_ref(&promise), || {
+            self.with_recording(recording.as_slice(), work)
         });
+        if let Some(recording) = recording {
+            recording.finish(&self.host, report.as_mut().unwrap_or(&mut StateResult::failure("")));
+        }
         if let Some(state) = &owing {
             self.end_owed_attempt(state);
         }

@@ -45,11 +45,15 @@ pub(super) async fn refusal(
     }
 
     // A template could turn a permitted line into any command.
-    let matches = |globs: &[Glob]| globs.iter().any(|glob| glob.matches(&line));
-    let is_permitted = args.non_empty("template").is_none()
-        && !matches(&blacklist)
-        && (whitelist.is_empty() || matches(&whitelist));
-    (!is_permitted).then(|| {
+    let is_permitted = |line: &str| {
+        let matches = |globs: &[Glob]| globs.iter().any(|glob| glob.matches(line));
+        args.non_empty("template").is_none()
+            && !matches(&blacklist)
+            && (whitelist.is_empty() || matches(&whitelist))
+    };
+
+    let undo = args.get("undo").and_then(Value::as_str);
+    std::iter::once(line.as_str()).chain(undo).find(|line| !is_permitted(line)).map(|line| {
         format!(
             "The shell command \"{line}\" is not permitted; check the minion's cmd_blacklist_glob \
              and cmd_whitelist_glob, and do not pass template"

@@ -12,6 +12,7 @@ use super::push;
 use super::roots::LocalRoots;
 use super::template_answers::AnswerRecorder;
 use super::template_data::TemplateData;
+use super::undo::Recording;
 use crate::definitions;
 use crate::files::RemoteFiles;
 use crate::live::LiveOutput;
@@ -19,6 +20,8 @@ use crate::masters::Masters;
 use crate::policy;
 use crate::secrets::KnownSecrets;
 use crate::settings::StateSettings;
+use crate::undo::Prober;
+use crate::undo::perform::OperatorUndo;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 use saltern_modules::host::BinarySource;
@@ -76,6 +79,8 @@ pub struct RunLocation {
     pub is_startup: bool,
     /// The source of the call, which decides whether a freeze stops its state runs.
     pub source: RunSource,
+    /// The means to guard a run. Only the job of an installed minion with masters has them.
+    pub prober: Option<Arc<dyn Prober>>,
 }
 
 impl RunLocation {
@@ -92,6 +97,7 @@ impl RunLocation {
             generation: 0,
             is_startup: false,
             source: RunSource::Operator,
+            prober: None,
         }
     }
 }
@@ -108,6 +114,10 @@ pub struct Engine {
     pub(super) known_stamps: KnownStamps,
     /// The known faults of the states of the current run.
     pub(super) faults: RefCell<Faults>,
+    /// The journal and the guard of the current run, if it is a real one.
+    pub(super) recording: RefCell<Option<Arc<Recording>>>,
+    /// The undo whose steps are the states of the current run, if it is an operator's undo.
+    pub(super) undoing: RefCell<Option<Rc<OperatorUndo>>>,
 }
 
 /// The state tree, pillar, options and template renderer of one call.
@@ -220,6 +230,8 @@ impl Engine {
             data_dir,
             known_stamps: KnownStamps::default(),
             faults: RefCell::default(),
+            recording: RefCell::default(),
+            undoing: RefCell::default(),
         }
     }
 

@@ -87,6 +87,7 @@ impl Engine {
             Some("enable") => self.set_disabled(&args, false),
             Some("list_disabled") => Ok(self.list_disabled().into()),
             Some("list_owed") => self.list_owed(),
+            Some("list_undoable") => self.list_undoable(),
             Some("dismiss_owed") => self.dismiss_owed(&args),
             Some("request") => self.request(&RunOptions::parse("request", &args, options)?),
             Some("check_request") => self.check_request(&args),

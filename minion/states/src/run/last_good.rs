@@ -6,11 +6,15 @@
 use super::apply::Applying;
 use super::engine::Engine;
 use super::prefetch::environment_of;
+use crate::undo::holds;
+use saltern_sls::BASE;
 use saltern_sls::compile::Low;
 use saltern_sls::run::{FinishedState, Run};
+use saltern_wire::files::TreeKind;
 use saltern_wire::last_good::{GoodRun, LastGood, LastGoodReport};
 use saltern_wire::session::Call;
 use saltern_wire::{ClusterId, Value};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The verbs whose states come from their arguments instead of the state tree.
 const AD_HOC_VERBS: [&str; 4] = ["single", "high", "template", "template_str"];
@@ -25,9 +29,22 @@ pub(super) struct ClusterRun {
     /// The environments that the run's pillar came from.
     used_pillar: Vec<String>,
     /// Whether earlier revisions were chosen for the run on purpose.
-    is_rollback: bool,
+    pub is_rollback: bool,
     /// Whether the run applies every state of its SLS.
     is_whole: bool,
+}
+
+impl ClusterRun {
+    /// Returns the commits of the files and the pillar that the run uses, by `TREE/ENVIRONMENT`.
+    pub(super) fn commits(&self) -> BTreeMap<String, String> {
+        let used = self.run.commits().filter(|(tree, environment, _)| {
+            let name = environment.as_str();
+            *tree == TreeKind::Files
+                || name == BASE
+                || self.used_pillar.iter().any(|used| used == name)
+        });
+        used.map(|(tree, name, commit)| (format!("{tree}/{name}"), commit.to_string())).collect()
+    }
 }
 
 impl Applying<'_> {
@@ -56,7 +73,7 @@ impl Applying<'_> {
     }
 
     /// Returns `None` unless this is a real run of SLS files of a cluster.
-    fn describe_cluster_run(&self, low: &Low) -> Option<ClusterRun> {
+    pub(super) fn describe_cluster_run(&self, low: &Low) -> Option<ClusterRun> {
         if !self.mode.is_real() || AD_HOC_VERBS.contains(&self.options.verb) {
             return None;
         }
@@ -92,9 +109,22 @@ impl Applying<'_> {
 impl Engine {
     /// Records `succeeded`, a run in which no state and no health check has failed.
     pub(super) fn record_good_run(&self, succeeded: ClusterRun) {
-        let ClusterRun { founding_cluster, run, is_whole, .. } = succeeded;
+        let ClusterRun { founding_cluster, run, is_whole, is_rollback, .. } = succeeded;
         if is_whole && !self.host.is_stopped() {
+            // After a rollback, the current revision is still the one that was undone.
+            holds::lift(&self.data_dir, |environment, name| {
+                !is_rollback
+                    && run.all_sls().any(|own| own.0.as_str() == environment && own.1 == name)
+            });
             self.update_last_good(founding_cluster, |record| record.merge(run));
+        }
+    }
+
+    /// Records that the host no longer has the `undone` SLS at their last good revisions.
+    pub(super) fn forget_good_runs(&self, undone: &BTreeSet<(String, String)>) {
+        let revisions = self.run_context.remote.as_ref().and_then(|remote| remote.revisions().ok());
+        if let Some(ages) = revisions.and_then(|revisions| revisions.ages.as_deref()) {
+            self.update_last_good(ages.founding_cluster, |record| record.forget(undone));
         }
     }
 

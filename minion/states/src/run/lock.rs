@@ -2,10 +2,12 @@
 //! directory. The file's first line describes the run and its progress.
 //!
 //! The kernel releases the lock when its process exits, so a killed run never blocks a later one.
-//! A run that reboots the host keeps its turn through a [`PendingReboot`] instead.
+//! A run that reboots the host keeps its turn through a [`PendingReboot`] instead, and a
+//! guarded run keeps it until its verdict.
 //! The progress line is only informational, and a failure to write it does not stop the run.
 
 use super::reboot::PendingReboot;
+use crate::undo::unconfirmed_run;
 use saltern_modules::dir::{self, RUN_LOCK_FILE};
 use saltern_modules::{FunctionError, Host};
 use saltern_wire::JobId;
@@ -83,14 +85,14 @@ impl RunLock {
         let mut has_waited = false;
         let file = loop {
             if ticket.as_ref().is_none_or(Ticket::is_first)
-                && PendingReboot::obstacle(data_dir, &host.context).is_none()
+                && obstacle(data_dir, host).is_none()
                 && let Some(file) = try_lock().map_err(lock_error)?
             {
                 break file;
             }
 
             let holder = Self::holder(data_dir).map_err(lock_error)?;
-            match holder.or_else(|| PendingReboot::obstacle(data_dir, &host.context)) {
+            match holder.or_else(|| obstacle(data_dir, host)) {
                 Some(holder) if !queue => {
                     return Err(FunctionError::Failed(format!(
                         "{holder}; pass queue=True to wait for it"
@@ -234,6 +236,14 @@ pub fn progress(data_dir: &Path, jid: JobId) -> Option<String> {
 
     let (_, progress) = holder.split_once(&format!(" with jid {jid}, at "))?;
     progress.split(" '").next().map(Into::into)
+}
+
+/// Describes the run of another job that still has its turn, although it may have no process.
+fn obstacle(data_dir: &Path, host: &Host) -> Option<String> {
+    PendingReboot::obstacle(data_dir, &host.context).or_else(|| {
+        let jid = unconfirmed_run(data_dir).filter(|jid| Some(*jid) != host.context.job)?;
+        Some(format!("{BUSY_PREFIX}apply\" with jid {jid} is not confirmed or undone yet"))
+    })
 }
 
 /// Converts the result of a lock attempt into whether the lock was acquired. Fails only on a real

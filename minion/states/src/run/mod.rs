@@ -73,6 +73,7 @@ mod template_data;
 mod test_mode;
 pub mod testing;
 mod time_limit;
+mod undo;
 mod upgrade;
 mod validate;
 mod warnings;
@@ -87,6 +88,7 @@ pub use reboot::PendingReboot;
 pub use sensitive::{SealedArgumentsError, fill_sealed_arguments, sealed_arguments_request};
 pub use served_pillar::{PillarAccess, render_pillar_of_host};
 pub use served_sources::read_vault_for_host;
+pub use undo::recover;
 pub use validate::arguments_for;
 
 use crate::policy;

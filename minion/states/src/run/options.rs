@@ -6,6 +6,7 @@
 use saltern_modules::{Args, ArgumentError};
 use saltern_wire::health_check::HEALTH_KEYWORD;
 use saltern_wire::plan::{PlanId, STARTUP_KEYWORD};
+use saltern_wire::undo::{CONFIRM_KEYWORD, UNDO_KEYWORD, UNDO_ON_FAILURE_KEYWORD, check_period};
 use saltern_wire::{Map, Value};
 use std::time::Duration;
 
@@ -46,6 +47,12 @@ pub(super) struct RunOptions<'a> {
     pub health_period: Option<Duration>,
     /// The plan that the run applies, if the call names a valid one.
     pub plan: Option<PlanId>,
+    /// The period, if the call asks for a guarded run.
+    pub confirm_within: Option<Duration>,
+    /// Whether the host undoes the run if a state or a health check fails.
+    pub undo_on_failure: bool,
+    /// The jids of which the call undoes the newest, instead of applying states.
+    pub undoes: Option<String>,
 }
 
 impl CallOptions {
@@ -104,7 +111,20 @@ impl<'a> RunOptions<'a> {
         let may_be_terse = matches!(verb, "apply" | "sls" | "highstate" | "test");
         let terse = may_be_terse.then(|| args.flag("terse", false)).transpose()?;
 
+        let confirm_within = args.seconds(CONFIRM_KEYWORD)?.map(check_period).transpose();
+        let confirm_within = confirm_within.map_err(|error| ArgumentError(error.to_string()))?;
+        let undo_on_failure = args.flag(UNDO_ON_FAILURE_KEYWORD, false)?;
+        if undo_on_failure && !is_exclusive {
+            return Err(ArgumentError(format!(
+                "{UNDO_ON_FAILURE_KEYWORD} could overwrite the changes of another run; remove it, \
+                 or remove concurrent=True"
+            )));
+        }
+
         Ok(Self {
+            confirm_within,
+            undo_on_failure,
+            undoes: runs_to_undo(verb, args)?,
             verb,
             args,
             call,
@@ -142,6 +162,20 @@ impl<'a> RunOptions<'a> {
         matches!(self.verb, "apply_plan" | "deploy")
             || self.is_startup
             || self.health_period.is_some()
+    }
+}
+
+/// Returns the runs that `state.<verb>` is to undo. Fails if the call also selects states.
+fn runs_to_undo(verb: &str, args: &Args) -> Result<Option<String>, ArgumentError> {
+    let runs = match verb {
+        "undo" => Some(args.required_text("jid")?),
+        "plan" | "apply_plan" => args.text(UNDO_KEYWORD)?,
+        _ => None,
+    };
+    let selecting = ["mods", "exclude", "leftovers"].into_iter();
+    match selecting.filter(|_| runs.is_some()).find(|name| args.non_empty(name).is_some()) {
+        Some(name) => Err(ArgumentError(format!("an undo covers a whole run; remove {name}"))),
+        None => Ok(runs),
     }
 }
 

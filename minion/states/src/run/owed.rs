@@ -125,7 +125,7 @@ pub(super) struct Promise {
     /// Whether the source reports its output as changes, even if it fails.
     is_command: bool,
     /// The stamp of the change, or `None` if no state reacts to it.
-    stamp: Option<u64>,
+    pub stamp: Option<u64>,
     known_stamps: KnownStamps,
     /// The outcome of recording the entries, once that has been tried.
     outcome: OnceCell<Result<(), String>>,
@@ -588,6 +588,18 @@ impl Entry {
             "since": self.since,
             "changes": changes.collect::<Value>(),
         })
+    }
+}
+
+/// Withdraws the reactions to the changes with these `stamps`, which have been undone.
+pub(super) fn withdraw(data_dir: &Path, stamps: &BTreeSet<u64>) {
+    let withdrawn = update(data_dir, |entries| {
+        for reactor in Vec::from_iter(entries.iter().map(|entry| entry.reactor.key)) {
+            remove(entries, reactor, |_, stamp| stamps.contains(&stamp));
+        }
+    });
+    if let Err(error) = withdrawn {
+        tracing::warn!("{}", record_error(data_dir, &error));
     }
 }
 

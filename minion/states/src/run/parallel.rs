@@ -161,7 +161,7 @@ impl Engine {
         observer: &Observer<'_>,
         has_accumulators: bool,
     ) -> Option<String> {
-        let reason = if observer.is_guarded() {
+        let reason = if observer.enforces_plan() {
             "a plan is checked against one change at a time"
         } else if self.is_bridged(state) {
             "the Python bridge runs one state at a time"
@@ -197,12 +197,14 @@ impl Engine {
         let recording = run_context.answers.recording.get().cloned();
         let known_stamps = self.known_stamps.clone();
         let faults = self.faults.clone();
+        let undo_recording = self.recording.clone();
         let share_modules = run_context.bridged.share_modules();
 
         Ok(move || {
             let mut engine = Self::at(context, settings, location);
             engine.known_stamps = known_stamps;
             engine.faults = faults;
+            engine.recording = undo_recording;
             for (name, value) in variables {
                 engine.host.set_variable(name, value);
             }

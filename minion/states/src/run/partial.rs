@@ -9,6 +9,7 @@
 //! While the run is sealed for a reboot, the file has only an outline of these results.
 
 use crate::secrets::KnownSecrets;
+use crate::undo::unconfirmed::load_report;
 use saltern_modules::dir::MinionDataDir;
 use saltern_sls::run::FinishedState;
 use saltern_system::disk::SystemDisk;
@@ -88,16 +89,22 @@ pub(super) fn discard_outline(data_dir: &Path, jid: JobId) {
 /// the job ended early. Returns `outcome` as it is if no results were saved.
 ///
 /// The new value has the form of a state run. The message becomes the comment of a last, failed
-/// state.
+/// state. The report follows it if the host has undone the run.
 pub fn with_partial_results(data_dir: &Path, jid: JobId, outcome: Outcome) -> Outcome {
-    let Ok(file) = File::open(path(data_dir, jid)) else { return outcome };
+    let file = File::open(path(data_dir, jid)).into_iter();
+    let report = load_report(data_dir, jid);
 
     // A crash may have cut off the last line, which then fails to parse.
-    let lines = BufReader::new(file.take(RETURN_BYTES_MAX as u64)).lines().map_while(Result::ok);
+    let lines = file
+        .flat_map(|file| BufReader::new(file.take(RETURN_BYTES_MAX as u64)).lines())
+        .map_while(Result::ok);
     let mut results: Map =
         lines.filter_map(|line| Decoder::ANSWER.json::<Map>(&line).ok()).flatten().collect();
     let run_numbers = results.values().filter_map(|entry| entry["__run_num__"].as_u64());
-    let Some(last_run_number) = run_numbers.max() else { return outcome };
+    let run_number = run_numbers.max().map_or(0, |last| last + 1);
+    if results.is_empty() && report.is_none() {
+        return outcome;
+    }
 
     let comment = format!(
         "{}\nThe other results are those of the states that had changed something or failed. A \
@@ -110,9 +117,12 @@ pub fn with_partial_results(data_dir: &Path, jid: JobId, outcome: Outcome) -> Ou
         "result": false,
         "comment": comment,
         "__id__": "incomplete",
-        "__run_num__": last_run_number + 1,
+        "__run_num__": run_number,
     });
     results.insert("state_|-incomplete_|-The run ended early_|-apply".into(), entry);
+    if let Some(report) = report {
+        super::undo::add_report(&mut results, &report);
+    }
     KnownSecrets::load(data_dir).masked(Outcome { value: results.into(), ..outcome })
 }
 

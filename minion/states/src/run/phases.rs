@@ -79,14 +79,28 @@ pub(super) struct FinishedRun {
     pub is_signalled: bool,
 }
 
+/// The parts of a run that are still needed after its last state.
+#[derive(Default)]
+struct Remains {
+    /// The run as it may become a last good one, if it has applied SLS files of a cluster.
+    cluster_run: Option<ClusterRun>,
+    lock: Option<RunLock>,
+}
+
+impl Remains {
+    fn of(applying: &mut Applying<'_>) -> Self {
+        Self { cluster_run: applying.cluster_run.take(), lock: applying.lock.take() }
+    }
+}
+
 impl Engine {
     /// Runs the function `state.<verb>` with `options`, or continues it after its reboot.
     pub(super) fn run_states(&self, options: &RunOptions<'_>) -> FinishedRun {
         let mut ending = Ending::new(self.host.clone());
-        let mut cluster_run = None;
+        let mut remains = Remains::default();
         let result = match self.pending_reboot() {
-            Some(pending) => self.continue_run(options, &mut ending, &pending, &mut cluster_run),
-            None => self.start_run(options, &mut ending, &mut cluster_run),
+            Some(pending) => self.continue_run(options, &mut ending, &pending, &mut remains),
+            None => self.start_run(options, &mut ending, &mut remains),
         };
 
         // Rendering fails in some obscure way if the time limit stops one of its commands.
@@ -95,11 +109,22 @@ impl Engine {
             None => error,
         });
         ending.clear_time_limit();
+
+        // A run that may still be undone keeps other runs out during its health checks.
+        drop(self.checkpoint());
+        if !self.recording().is_some_and(|recording| recording.may_be_undone()) {
+            self.conclude(&ending, result.as_mut().ok());
+            remains.lock = None;
+        }
         if let Ok(returned) = &mut result {
             self.add_health(options, returned);
-            if let Some(succeeded) = cluster_run.filter(|_| returned.retcode == 0) {
-                self.record_good_run(succeeded);
-            }
+        }
+        self.conclude(&ending, result.as_mut().ok());
+        drop(remains.lock);
+
+        let has_succeeded = result.as_ref().is_ok_and(|returned| returned.retcode == 0);
+        if let Some(succeeded) = remains.cluster_run.filter(|_| has_succeeded) {
+            self.record_good_run(succeeded);
         }
 
         let is_over_ssh = self.run_context.is_over_ssh();
@@ -127,12 +152,12 @@ impl Engine {
     }
 
     /// Admits a new run, renders its states and applies them. The `show_*` verbs return an
-    /// intermediate result instead. Sets `cluster_run` if it has applied SLS files of a cluster.
+    /// intermediate result instead. Sets `remains` if it has run states.
     fn start_run(
         &self,
         options: &RunOptions<'_>,
         ending: &mut Ending,
-        cluster_run: &mut Option<ClusterRun>,
+        remains: &mut Remains,
     ) -> Result<FunctionOutput, StateRunError> {
         let run = match self.admit(options, ending)? {
             Admission::Admitted(run) => run,
@@ -151,7 +176,7 @@ impl Engine {
         let is_startup = options.is_startup || self.run_context.location.is_startup;
         let mut applying = Applying::new(run, Reboots::new(states.low(), is_startup));
         let mut returned = applying.run(states).map_err(refuse)?;
-        *cluster_run = applying.cluster_run.take();
+        *remains = Remains::of(&mut applying);
 
         if is_terse {
             remove_unchanged_states(&mut returned.value);
@@ -165,18 +190,21 @@ impl Engine {
     }
 
     /// Continues the run that requested the reboot `pending`. It was admitted and rendered before
-    /// that reboot. Sets `cluster_run` like [`Self::start_run`].
+    /// that reboot. Sets `remains` like [`Self::start_run`].
     fn continue_run(
         &self,
         options: &RunOptions<'_>,
         ending: &mut Ending,
         pending: &PendingReboot,
-        cluster_run: &mut Option<ClusterRun>,
+        remains: &mut Remains,
     ) -> Result<FunctionOutput, StateRunError> {
         let queue = true;
         let lock =
             RunLock::acquire(&self.data_dir, &self.host, options.verb, queue).map_err(refuse)?;
         lock.set_progress("the end of its reboot");
+        self.resume_recording(options, ending, pending.jid).map_err(|error| {
+            refuse(format!("The run cannot continue after the reboot: {error}"))
+        })?;
         let (low, loaded) = self.load_saved_run(pending, ending).map_err(refuse)?;
 
         // Validation also hands the states that are not built in to Python. That would fail in
@@ -198,7 +226,7 @@ impl Engine {
         };
         let mut applying = Applying::new(run, Reboots::continued(&low, &loaded));
         let mut returned = applying.finish_saved_run(low, loaded);
-        *cluster_run = applying.cluster_run.take();
+        *remains = Remains::of(&mut applying);
 
         if is_terse {
             remove_unchanged_states(&mut returned.value);

@@ -75,6 +75,12 @@ impl<'a> Rendering<'a> {
             return self.show(by_environment(&selection));
         }
 
+        engine.undoing.take();
+        if let Some(runs) = &self.options.undoes {
+            let low = engine.states_of_undo(runs).map_err(refuse)?;
+            return Ok(Rendered::Ready(ReadyStates(low, RenderedFiles::default())));
+        }
+
         // Render the SLS into high data.
         self.start_recording_answers();
         let mut high = self.render_high_data()?;

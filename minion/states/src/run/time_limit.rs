@@ -29,6 +29,9 @@ pub(super) struct TimeLimit {
     expires_micros: u64,
 }
 
+/// A function that acts like [`Ending::end_run`], on any thread.
+pub(super) type EndRun = Arc<dyn Fn(String) + Send + Sync>;
+
 /// The means to end one run early.
 pub(super) struct Ending {
     host: Rc<HostMut>,
@@ -91,6 +94,16 @@ impl Ending {
     pub(super) fn end_run(&self, reason: String) {
         self.reason.get_or_init(|| reason);
         drop(self.host.stop_guard());
+    }
+
+    /// Returns a function with which another thread can end the run.
+    pub(super) fn for_other_threads(&self) -> EndRun {
+        let reason = Arc::clone(&self.reason);
+        let stopped = self.host.stop_guard().disarm();
+        Arc::new(move |text| {
+            reason.get_or_init(|| text);
+            stopped.cancel();
+        })
     }
 
     /// Returns the reason why the run has been ended early, or `None` if it may go on.

@@ -446,5 +446,7 @@ pub fn arguments_for(function: &modules::StateFunction, mut chunk: Map) -> Map {
         chunk.insert("__env__".into(), environment);
     }
     chunk.retain(|key, _| function.has_parameter(key) || !is_global_argument(key));
+    // Any state may have `undo: false`. Only commands take other values.
+    chunk.retain(|key, value| key != "undo" || *value != false);
     chunk
 }

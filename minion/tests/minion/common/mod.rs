@@ -652,7 +652,7 @@ async fn serve_session(
                     let proof = FreshnessProof { newest, leaf: 0, beside: Vec::new() };
                     to_send.push(ToMinion::Newest(proof));
                 }
-                Ok(ToMaster::Attach(_)) | Err(_) => return,
+                Ok(ToMaster::Attach(_) | ToMaster::Probe(_)) | Err(_) => return,
             },
         }
     }

@@ -103,6 +103,16 @@ fn each_filter_test_global_and_method_of_jinja_has_a_case() {
     assert_eq!(missing, [""; 0]);
 }
 
+/// Returns the file and the question of each case.
+pub(super) fn questions() -> Vec<(PathBuf, Value)> {
+    let groups = children(&salt_reference_path("cases"));
+    let read = |path: PathBuf| {
+        let case = parse_case(&fs::read_to_string(&path).expect("a case"));
+        (path, case.question)
+    };
+    groups.iter().flat_map(|group| children(group)).map(read).collect()
+}
+
 fn children(dir: &Path) -> Vec<PathBuf> {
     fs::read_dir(dir).into_iter().flatten().map(|entry| entry.expect("listed").path()).collect()
 }

@@ -16,3 +16,4 @@ mod parallel;
 mod settings;
 mod shared_functions;
 pub mod side;
+mod undo_cases;

@@ -86,7 +86,7 @@ fn merge_objects(maps: &[&Value]) -> Map {
 
 /// One JSON request of a comparison with stock Salt, such as "render this SLS", with the setup that
 /// our state engine needs to run it.
-struct ComparisonCase {
+pub(super) struct ComparisonCase {
     question: Value,
     context: Context,
     settings: StateSettings,
@@ -97,7 +97,7 @@ impl ComparisonCase {
     /// Writes the state files and pillar files of the JSON request `question` into `dir`, and
     /// prepares a minion with the grains from `jepsen/salt/grains.json`, or with those of this host
     /// if the request asks for them.
-    fn new(mut question: Value, dir: &Path) -> Self {
+    pub(super) fn new(mut question: Value, dir: &Path) -> Self {
         if let Some(pillar) = question.get("pillar") {
             question["pillar_files"] =
                 json!({"top.sls": "base: {'*': [data]}", "data.sls": pillar.to_string()});
@@ -135,7 +135,7 @@ impl ComparisonCase {
         Self { question, context, settings, dir: dir.into() }
     }
 
-    fn engine(&self) -> Engine {
+    pub(super) fn engine(&self) -> Engine {
         Engine::new(self.context.clone(), self.settings.clone(), self.dir.join("data"))
     }
 

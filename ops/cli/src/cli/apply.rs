@@ -11,6 +11,7 @@
 //! Whatever is shown before the question is exactly what is applied after it.
 
 use super::duration::parse as parse_duration;
+use super::guard::GuardOptions;
 use super::ids::{JobRef, PlanRef};
 use super::plan::{self, RevisionOptions, StateOptions};
 use super::rollout::{self, RolloutOptions};
@@ -42,11 +43,12 @@ Examples:
   saltern apply 20261123000630290107 web-1
   saltern apply 20261123000630290107 --batch 10% --failhard
   saltern apply 'web-*' --waves 1,10%,100% --budget 2 --soak 10m
+  saltern apply 'web-*' firewall --confirm-within 60s --undo-on-failure
   saltern apply 'laptop-*' base,vpn --queue 7d
 
 Exit codes:
   0   the states were applied on every minion, or nothing needs a change
-  1   a state failed, or the rollout has stopped, was rolled back or was killed
+  1   a state failed, a run was undone, or the rollout has stopped, was rolled back or was killed
   2   no minion matched the target, or the plan does not exist
   3   some minions did not return or were left out, or failed within the rollout's budget"
 )]
@@ -75,6 +77,8 @@ pub struct ApplyArguments {
     /// Print the id of the job or the rollout, and exit without waiting for it
     #[arg(long = "async")]
     is_async: bool,
+    #[command(flatten)]
+    guard: GuardOptions,
     #[command(flatten)]
     states: StateOptions,
     #[command(flatten)]
@@ -177,6 +181,10 @@ impl ApplyArguments {
         if let Some(limit) = self.states.time_limit() {
             request.time_limit_ms = cast::millis(limit);
         }
+        if let Some(period) = self.guard.confirm_within {
+            request.confirm_within_ms = cast::millis(period);
+        }
+        request.undo_on_failure = self.guard.undo_on_failure;
         request
     }
 }
@@ -295,6 +303,7 @@ async fn submit(
     session: &mut Session,
 ) -> Result<u8, CliError> {
     let ApplyArguments { batch, failhard, queue, is_async, states, .. } = arguments;
+    request.raw_arguments.extend(arguments.guard.arguments());
     request.ttl_ms = queue.map(cast::millis);
     request.batch =
         batch.map(|size| Batch { size, wait_ms: 0, failhard: *failhard, minions_min: 0 });
@@ -342,6 +351,9 @@ mod tests {
     fn the_time_limit_of_a_rollout_is_one_hour_unless_it_is_given() {
         assert_eq!(rollout("--waves").time_limit_ms, 3_600_000);
         assert_eq!(rollout("--waves --time-limit none").time_limit_ms, 0);
+        assert_eq!(rollout("--waves").confirm_within_ms, 60_000);
+        assert_eq!(rollout("--waves --confirm-within none").confirm_within_ms, 0);
+        assert!(rollout("--waves --undo-on-failure").undo_on_failure);
     }
 
     #[test]

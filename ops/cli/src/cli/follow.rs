@@ -200,6 +200,7 @@ impl JobFollower {
                 Vec::from_iter(self.wait.handle_lost_masters(now))
             }
             Ok(Answer { value: view, .. }) => {
+                self.wait.handle_keywords(&view.summary.keywords);
                 let batch = view.summary.batch.as_ref();
                 self.wait.handle_missing(&view.missing, batch, self.last_return, now)
             }

@@ -10,7 +10,7 @@ use clap::builder::Styles;
 pub(super) const GROUPS: [(&str, &[&str]); 4] = [
     (
         "Every day",
-        &["status", "run", "plan", "apply", "freeze", "unfreeze", "minion", "job", "files"],
+        &["status", "run", "plan", "apply", "undo", "freeze", "unfreeze", "minion", "job", "files"],
     ),
     (
         "Change and automate",
@@ -41,7 +41,7 @@ pub(super) fn template() -> String {
     let header = styles.get_header();
     let literal = styles.get_literal();
 
-    let mut text = "{about}\n\n{usage-heading} {usage}\n".to_owned();
+    let mut text = "{about}\n{usage-heading} {usage}\n".to_owned();
     for (heading, names) in GROUPS {
         text += &format!("\n{header}{heading}:{header:#}\n");
         for command in names.iter().filter_map(|name| commands.find_subcommand(name)) {

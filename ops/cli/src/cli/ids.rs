@@ -32,6 +32,8 @@ pub enum IdKind {
     Job,
     /// A job that has made a plan.
     Plan,
+    /// A job that has applied states, or a rollout.
+    StateRun,
     /// A rollout.
     Rollout,
     /// An orchestration.
@@ -94,16 +96,26 @@ impl IdKind {
         match self {
             Self::Job => "job",
             Self::Plan => "plan",
+            Self::StateRun => "state run",
             Self::Rollout => "rollout",
             Self::Orchestration => "orchestration",
             Self::MachineOperation => "machine operation",
         }
     }
 
+    /// Returns the glob that the functions of such jobs match, or `None` if they can have any.
+    fn function_glob(self) -> Option<&'static str> {
+        match self {
+            Self::Plan => Some(PLAN),
+            Self::StateRun => Some("state.*"),
+            Self::Job | Self::Rollout | Self::Orchestration | Self::MachineOperation => None,
+        }
+    }
+
     /// Returns the command that lists the ids of this kind.
     fn list_command(self) -> &'static str {
         match self {
-            Self::Job | Self::MachineOperation => "saltern job list",
+            Self::Job | Self::StateRun | Self::MachineOperation => "saltern job list",
             Self::Plan => "saltern job list --function state.plan",
             Self::Rollout => "saltern rollout list",
             Self::Orchestration => "saltern orchestration list",
@@ -176,6 +188,9 @@ fn ids_of(job: &JobSummary, kind: IdKind, only_own: bool) -> Vec<JobId> {
     if kind == IdKind::MachineOperation {
         return cause.and_then(|cause| cause.rule.runner()).into_iter().collect();
     }
+    if kind == IdKind::StateRun && !job.applies_states() {
+        return Vec::new();
+    }
     if only_own && (cause.is_some() || job.scheduled.is_some()) {
         return Vec::new();
     }
@@ -196,10 +211,10 @@ async fn fetch_ids(
     let limit = Some(CANDIDATES_MAX);
 
     match kind {
-        IdKind::Job | IdKind::Plan | IdKind::MachineOperation => {
+        IdKind::Job | IdKind::Plan | IdKind::StateRun | IdKind::MachineOperation => {
             let mut query = JobListQuery {
                 limit,
-                function: (kind == IdKind::Plan).then(|| PLAN.to_owned()),
+                function: kind.function_glob().map(str::to_owned),
                 user: user.map(str::to_owned),
                 ..JobListQuery::default()
             };
@@ -212,13 +227,12 @@ async fn fetch_ids(
                     session.client.send(ListJobs.query(&query).consistent()).await?.value.jobs;
                 ids.extend(jobs.iter().flat_map(|job| ids_of(job, kind, user.is_some())));
             }
+            if kind == IdKind::StateRun {
+                ids.extend(fetch_rollout_ids(user, session).await?);
+            }
             Ok(ids)
         }
-        IdKind::Rollout => {
-            let call = ListRollouts.query(&RolloutListQuery::default()).consistent();
-            let rollouts = session.client.send(call).await?.value;
-            Ok(rollouts.iter().filter(|one| is_wanted(&one.user)).map(|one| one.id).collect())
-        }
+        IdKind::Rollout => fetch_rollout_ids(user, session).await,
         IdKind::Orchestration => {
             let query = OrchestrationListQuery { limit, before: None, active: false };
             let call = ListOrchestrations.query(&query).consistent();
@@ -226,6 +240,17 @@ async fn fetch_ids(
             Ok(listed.iter().filter(|one| is_wanted(&one.user)).map(|one| one.jid).collect())
         }
     }
+}
+
+/// Fetches the ids of the rollouts of everyone, or only of `user`.
+async fn fetch_rollout_ids(
+    user: Option<&str>,
+    session: &mut Session,
+) -> Result<BTreeSet<JobId>, CliError> {
+    let call = ListRollouts.query(&RolloutListQuery::default()).consistent();
+    let rollouts = session.client.send(call).await?.value;
+    let wanted = rollouts.iter().filter(|one| user.is_none_or(|user| user == one.user));
+    Ok(wanted.map(|one| one.id).collect())
 }
 
 #[cfg(test)]

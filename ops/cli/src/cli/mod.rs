@@ -31,6 +31,7 @@ mod freeze;
 mod gateway;
 mod generate;
 mod global;
+mod guard;
 mod help;
 mod hidden_files;
 mod history;
@@ -68,6 +69,7 @@ pub(crate) mod tally;
 pub(crate) mod target;
 mod token;
 mod top;
+mod undo;
 mod watch;
 mod webhook;
 
@@ -218,6 +220,17 @@ enum ApiCommand {
     /// With --waves, the command shows the waves, asks, and follows the rollout. Ctrl-C only stops
     /// following.
     Apply(Box<apply::ApplyArguments>),
+    /// Restore what a job or a rollout has changed on its minions
+    ///
+    /// The command shows the reverse diffs and what cannot be undone, asks, and applies exactly
+    /// that. It refuses a file that has changed since the run, and undoes the rest, also with
+    /// --yes. It needs the permission to run any command on the minions.
+    ///
+    /// Undo a run to get its hosts back as they were: new files are removed, and overwritten ones
+    /// return. The state tree keeps the change. To withdraw a bad revision from all later runs, use
+    /// `saltern files rollback`, which changes no host by itself. After a bad push, you often need
+    /// both.
+    Undo(undo::UndoArguments),
     #[command(flatten)]
     Freeze(freeze::FreezeCommand),
     /// List minions with their health and revisions; label, install and upgrade them
@@ -425,6 +438,9 @@ impl Command {
         {
             "--request-id repeats the same request, but this command would choose a plan again; \
              pass the full id of the plan that it has shown"
+        } else if global.request_id.is_some() && matches!(self, Self::Asks(ApiCommand::Undo(_))) {
+            "--request-id repeats the same request, but this command would make a new plan; run it \
+             again without the option, and it shows what is left to undo"
         } else if global.as_of && !has_session {
             "--as-of does not apply to this command, because it does not show a single response \
              from a master; remove the option"
@@ -512,6 +528,7 @@ impl ApiCommand {
             Self::Run(arguments) => run::run(arguments, session).await,
             Self::Plan(arguments) => plan::run(*arguments, session).await,
             Self::Apply(arguments) => apply::run(*arguments, session).await,
+            Self::Undo(arguments) => undo::run(arguments, session).await,
             Self::Freeze(command) => freeze::run(command, session).await,
             Self::Minion(command) => minion::run(command, session).await,
             Self::Job(command) => job::run(command, session).await,

@@ -294,12 +294,13 @@ fn show_plan(report: &JobChanges, session: &mut Session) -> Result<u8, CliError>
         point_to_results(report, session)?;
         return Ok(exit_code(report));
     };
-    let allows_waves = report.faulty.is_empty() && report.unsupported_checks.is_empty();
+    let allows_waves =
+        !report.is_undo() && report.faulty.is_empty() && report.unsupported_checks.is_empty();
     if allows_waves && report.changed_minions().len() >= ROLLOUT_HINT_MINIONS_MIN {
         let hint = format!("To apply this plan in waves, run: saltern apply {plan} --waves");
         session.screen.note(&hint)?;
     }
-    session.screen.note(&format!("To apply this plan, run: saltern apply {plan}"))?;
+    session.screen.note(&format!("To apply this plan, run: {}", report.apply_command(plan)))?;
     Ok(exit_code(report))
 }
 

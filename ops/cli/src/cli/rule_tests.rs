@@ -8,10 +8,11 @@ use std::collections::BTreeSet;
 const SCREEN_LINES: usize = 45;
 
 /// Options that mean the same wherever they occur, each with the name of its value if it has one.
-const SHARED_OPTIONS: [(&str, &str); 12] = [
+const SHARED_OPTIONS: [(&str, &str); 13] = [
     ("timeout", "DURATION"),
     ("queue", "DURATION"),
     ("time-limit", "DURATION"),
+    ("confirm-within", "DURATION"),
     ("ttl", "DURATION"),
     ("since", "TIME"),
     ("until", "TIME"),

@@ -130,6 +130,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("status", single::<super::status::Status>()),
         ("token-list", list::<TokenRecord>()),
         ("token-whoami", single::<WhoAmI>()),
+        ("undo", single::<JobChanges>()),
         ("unfreeze", single::<saltern_model::freeze::UnfreezeResult>()),
     ];
 

@@ -176,7 +176,7 @@ fn cluster_problems(cluster: &ClusterStatus) -> Vec<Problem> {
 /// Returns one problem for each condition of minions that needs an operator, and for pending keys.
 fn fleet_problems(fleet: &Fleet) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for condition in TROUBLES.into_iter().chain([Condition::Drifted]) {
+    for condition in TROUBLES.into_iter().chain([Condition::Undone, Condition::Drifted]) {
         let count = fleet.minions.of(condition);
         if count > 0 {
             problems.push(Problem {

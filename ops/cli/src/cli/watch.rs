@@ -44,6 +44,7 @@ pub(super) fn is_watchable(command: &Command) -> bool {
         ApiCommand::Run(_)
         | ApiCommand::Plan(_)
         | ApiCommand::Apply(_)
+        | ApiCommand::Undo(_)
         | ApiCommand::Freeze(_)
         | ApiCommand::Runner(_) => false,
         ApiCommand::Minion(command) => command.is_read_only(),

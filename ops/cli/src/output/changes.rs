@@ -11,6 +11,9 @@ use saltern_wire::text::plural;
 use saltern_wire::{LEFT_OUT, LogicalTime, MinionId, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The mark of a planned change that could not be undone.
+const IRREVERSIBLE: &str = "[cannot be undone]";
+
 /// How much of a report is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Extent {
@@ -54,15 +57,20 @@ impl Printable for JobChanges {
         let mut table = Table::new(&["MINION", "STATUS", "FUNCTION", "NAME", "SOURCE"]);
 
         // Collect a row per minion and change, then rows for errors and for missing returns.
+        let marked_source = |GroupedChange { state, .. }: &GroupedChange| match state.irreversible {
+            Some(_) => format!("{} {IRREVERSIBLE}", state.source),
+            None => state.source.clone(),
+        };
+        let sources: Vec<String> = self.changes.iter().map(marked_source).collect();
         let mut rows = Vec::new();
-        for GroupedChange { state, minions } in &self.changes {
+        for (GroupedChange { state, minions }, source) in self.changes.iter().zip(&sources) {
             let row = |minion| {
                 [
                     MinionId::as_str(minion),
                     state.label(),
                     &state.function,
                     &state.name,
-                    &state.source,
+                    source.as_str(),
                 ]
             };
             rows.extend(minions.iter().map(row));
@@ -175,18 +183,29 @@ fn without_times(text: &str) -> String {
 
 /// Formats one change: a heading with its state, the minions that it affects, and its diff.
 fn format_change(GroupedChange { state, minions }: &GroupedChange, extent: Extent) -> String {
-    let style = match (state.status.is_failure(), state.is_drift()) {
+    let style = match (state.status.is_failure(), state.is_drift() || state.in_undone_run) {
         (true, _) => BAD,
         (false, true) => WARN,
         (false, false) => TEXT,
     };
     let label = paint(style, state.label());
-    let title = paint(HEAD, &sanitize(&format!("{} {}", state.function, state.name)));
+
+    let mut title = if state.is_undo_report() {
+        paint(HEAD, "the changes of this run are gone, unless they are named as not undone")
+    } else {
+        paint(HEAD, &sanitize(&format!("{} {}", state.function, state.name)))
+    };
+    if !state.source.is_empty() {
+        title += &format!(" ({})", sanitize(&state.source));
+    }
+    if state.irreversible.is_some() {
+        title += &format!(" {}", paint(WARN, IRREVERSIBLE));
+    }
+
     let details: String =
         state.details(usize::MAX).iter().map(|line| format_detail_line(line)).collect();
     format!(
-        "{label}: {title} ({})\n  on {}\n{details}",
-        sanitize(&state.source),
+        "{label}: {title}\n  on {}\n{details}",
         extent.painted_names(minions, state.status.is_failure())
     )
 }
@@ -234,11 +253,13 @@ fn summary(report: &JobChanges) -> String {
 
     let failed: BTreeSet<_> = minions(true).chain(without_states(false)).collect();
     let changed: BTreeSet<_> = minions(false).filter(|minion| !failed.contains(minion)).collect();
+    let undone = report.undone_minions();
     let counts = [
         (changed.len(), "with changes"),
         (report.unchanged.len(), "unchanged"),
         (report.applied_before.len(), "applied before and not checked again"),
-        (failed.len(), "with failures"),
+        (failed.difference(&undone).count(), "with failures"),
+        (undone.len(), "undone"),
         (without_states(true).count(), "left out"),
         (report.missing.len(), "did not return"),
     ];

@@ -257,6 +257,7 @@ impl Guard {
             | Note::JobRecord { .. }
             | Note::Ran { .. }
             | Note::Workload { .. }
+            | Note::LockedOut { .. }
             | Note::Restored { .. }
             | Note::Unwell { .. }
             | Note::Remark { .. } => {}

@@ -233,6 +233,7 @@ pub fn judge(
     let ran_to_end = was_injected && tally_start.is_some();
     findings.objectives = evaluate_objectives(objectives, &findings, was_injected);
     findings.objectives.extend(workloads);
+    findings.objectives.extend(objectives.undone_ms.map(|limit| check_lock_outs(notes, limit)));
     findings.verdict = verdict(&findings, aborted, ran_to_end);
     findings
 }
@@ -319,6 +320,22 @@ fn evaluate_objectives(
     results
 }
 
+/// Compares the longest time that a host took to undo a lock-out with `limit_ms`.
+fn check_lock_outs(notes: &[Note], limit_ms: u64) -> ObjectiveResult {
+    let times = notes.iter().filter_map(|note| {
+        let Note::LockedOut { undone_ms, .. } = note else { return None };
+        Some(*undone_ms)
+    });
+    let (measured, met) = match times.max_by_key(|time| time.unwrap_or(u64::MAX)) {
+        None => ("not measured".to_owned(), None),
+        Some(None) => ("not undone".to_owned(), Some(false)),
+        Some(Some(ms)) => (format!("{ms} ms"), Some(ms <= limit_ms)),
+    };
+
+    let objective = format!("at most {limit_ms} ms");
+    ObjectiveResult { name: "time to undo".into(), objective, measured, met }
+}
+
 /// Returns the latest time in `note`, in milliseconds since the drill began, or 0 if the note has
 /// no time.
 fn end_time_ms(note: &Note) -> u64 {
@@ -331,6 +348,7 @@ fn end_time_ms(note: &Note) -> u64 {
         | Note::FreeSpace { at_ms, .. }
         | Note::Revoked { at_ms, .. }
         | Note::Served { at_ms, .. }
+        | Note::LockedOut { at_ms, .. }
         | Note::Restored { at_ms, .. }
         | Note::Unwell { at_ms, .. }
         | Note::Remark { at_ms, .. } => *at_ms,
@@ -387,7 +405,7 @@ fn check_revocations(notes: &[Note]) -> (Option<u64>, Vec<String>) {
 
 /// Returns descriptions of up to [`EXAMPLES_MAX`] violations other than lost data: masters with
 /// different state hashes, a backup that differs from the cluster, a workload that ended in the
-/// wrong way, and a cluster that did not recover in time.
+/// wrong way, and a host or a cluster that did not recover in time.
 fn other_violations(notes: &[Note]) -> Vec<String> {
     let mut violations: Vec<String> = Vec::new();
     let mut hashes: BTreeMap<u64, (&str, &str)> = BTreeMap::new();
@@ -411,6 +429,10 @@ fn other_violations(notes: &[Note]) -> Vec<String> {
         }
         if let Note::Workload { outcome: Ok(outcome), .. } = note {
             violations.extend(outcome.wrong_end.clone());
+        }
+        if let Note::LockedOut { minion, problems, .. } = note {
+            let describe = |problem: &String| format!("the lock-out of {minion}: {problem}");
+            violations.extend(problems.iter().map(describe));
         }
         if let Note::Unwell { words, .. } = note {
             violations.push(format!("the cluster did not recover in time: {words}"));

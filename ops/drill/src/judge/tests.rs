@@ -120,6 +120,7 @@ fn objectives() -> Objectives {
         lost: 0,
         duplicated: 0,
         revoked_ms: None,
+        undone_ms: None,
     }
 }
 
@@ -357,6 +358,24 @@ fn missing_evidence_gives_an_unknown_verdict() {
         Verdict::Unknown,
         "a drill that did not finish is inconclusive"
     );
+}
+
+#[test]
+fn a_lock_out_passes_only_if_it_is_undone_in_time_and_completely() {
+    let objectives = Objectives { undone_ms: Some(30_000), ..objectives() };
+    let verdict_of = |notes: &[Note]| judge(&objectives, notes, &BTreeSet::new(), None).verdict;
+    assert_eq!(verdict_of(&successful_drill()), Verdict::Unknown);
+
+    for (undone_ms, problems, expected) in [
+        (Some(30_000), vec![], Verdict::Pass),
+        (Some(30_001), vec![], Verdict::Missed),
+        (None, vec![], Verdict::Missed),
+        (Some(30_000), vec!["the rules were left".to_owned()], Verdict::Missed),
+    ] {
+        let mut notes = successful_drill();
+        notes.push(Note::LockedOut { at_ms: 40_000, minion: "web-1".into(), undone_ms, problems });
+        assert_eq!(verdict_of(&notes), expected, "{:?}", notes.last());
+    }
 }
 
 #[test]

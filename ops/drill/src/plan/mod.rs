@@ -54,9 +54,11 @@ pub struct ClusterFacts {
     pub drills_allowed: bool,
     /// The id of another drill that is already running, if any.
     pub running_drill: Option<String>,
-    /// The minion whose key the drill may revoke, from `--sacrifice`. `None` unless the operator
-    /// named a minion and its key is accepted.
-    pub revocable_minion: Option<String>,
+    /// The minion that the drill may revoke or lock out, from `--sacrifice`. `None` unless the
+    /// operator named a minion and its key is accepted.
+    pub sacrificed_minion: Option<String>,
+    /// The reason why that minion's host must not be locked out, if there is one.
+    pub lock_out_refusal: Option<String>,
     /// The number of canaries, which are the minions that run the drill's test jobs.
     pub canaries: usize,
 }
@@ -65,7 +67,7 @@ impl ClusterFacts {
     /// Builds the facts from the cluster's status.
     ///
     /// The status does not cover the reachable APIs, the `drills_allowed` setting, a running drill,
-    /// the canaries or the minion to revoke. The caller must fill in those fields.
+    /// the canaries or the sacrificed minion. The caller must fill in those fields.
     pub fn from_status(status: &ClusterStatus) -> Self {
         let mut masters: Vec<MasterFacts> = status
             .members
@@ -90,7 +92,8 @@ impl ClusterFacts {
             api_reachable: BTreeSet::new(),
             drills_allowed: false,
             running_drill: None,
-            revocable_minion: None,
+            sacrificed_minion: None,
+            lock_out_refusal: None,
             canaries: 0,
         }
     }
@@ -231,7 +234,7 @@ pub fn plan(scenario: &Scenario, cluster: &ClusterFacts) -> Plan {
                 losing_minions.extend(masters.iter().cloned());
                 cursor_ms += for_ms;
             }
-            ActionKind::Revoke | ActionKind::Wait => cursor_ms += for_ms,
+            ActionKind::Revoke | ActionKind::LockOut | ActionKind::Wait => cursor_ms += for_ms,
             // These actions take no master offline and are planned as taking no time.
             ActionKind::Slow
             | ActionKind::Clock
@@ -352,7 +355,7 @@ fn unmet_preconditions(scenario: &Scenario, cluster: &ClusterFacts) -> Vec<Strin
 /// Returns the names of the masters that `action` targets, or an empty list if it has no target.
 ///
 /// Fails with a message for the operator if the target is invalid or matches no master, if there is
-/// no leader, if a `revoke` action has no minion to revoke, or if a workload has too few canaries.
+/// no leader, if the action lacks a minion to sacrifice, or if a workload has too few canaries.
 fn resolve_target(action: &Action, cluster: &ClusterFacts) -> Result<Vec<String>, String> {
     if let Some(kind) = action.workload.filter(|kind| cluster.canaries < kind.canaries_min()) {
         return Err(format!(
@@ -367,10 +370,21 @@ fn resolve_target(action: &Action, cluster: &ClusterFacts) -> Result<Vec<String>
     if action.kind == ActionKind::Revoke {
         let message = "the scenario temporarily revokes a minion's key; choose an accepted minion \
                        with --sacrifice MINION";
-        return if cluster.revocable_minion.is_some() {
+        return if cluster.sacrificed_minion.is_some() {
             Ok(Vec::new())
         } else {
             Err(message.to_owned())
+        };
+    }
+
+    if action.kind == ActionKind::LockOut {
+        let advice = "choose a minion with --sacrifice MINION";
+        return match (&cluster.sacrificed_minion, &cluster.lock_out_refusal) {
+            (None, _) => Err(format!("the scenario changes the firewall of one host; {advice}")),
+            (Some(minion), Some(reason)) => {
+                Err(format!("cannot lock {minion} out, because {reason}; {advice}"))
+            }
+            (Some(_), None) => Ok(Vec::new()),
         };
     }
 
@@ -538,6 +552,7 @@ fn faults(action: &Action, masters: &[String], cluster: &ClusterFacts) -> Vec<(S
         | ActionKind::Drain
         | ActionKind::RotateSecret
         | ActionKind::Revoke
+        | ActionKind::LockOut
         | ActionKind::Restore
         | ActionKind::Start
         | ActionKind::Wait => Vec::new(),
@@ -592,8 +607,15 @@ fn describe_action(action: &Action, masters: &[String], cluster: &ClusterFacts) 
         }
         ActionKind::RotateSecret => "rotate the cluster encryption key".into(),
         ActionKind::Revoke => {
-            let minion = cluster.revocable_minion.as_deref().unwrap_or("?");
+            let minion = cluster.sacrificed_minion.as_deref().unwrap_or("?");
             format!("reject the key of minion {minion}, and accept it again after {seconds} s")
+        }
+        ActionKind::LockOut => {
+            let minion = cluster.sacrificed_minion.as_deref().unwrap_or("?");
+            format!(
+                "block new connections to the masters in the firewall of {minion}, which must undo \
+                 that after {seconds} s"
+            )
         }
         ActionKind::Restore => {
             "restore a backup into a temporary cluster on this machine, and compare it with the \

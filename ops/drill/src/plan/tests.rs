@@ -25,7 +25,8 @@ fn healthy_cluster(masters: usize) -> ClusterFacts {
         backup_age_s: Some(3_600),
         drills_allowed: true,
         running_drill: None,
-        revocable_minion: Some("web-1".into()),
+        sacrificed_minion: Some("web-1".into()),
+        lock_out_refusal: None,
         canaries: 3,
     }
 }
@@ -208,7 +209,7 @@ fn all_unmet_preconditions_are_reported_together_with_their_fixes() {
     cluster.drills_allowed = false;
     cluster.running_drill = Some("d7".into());
     cluster.api_reachable.remove("m3");
-    cluster.revocable_minion = None;
+    cluster.sacrificed_minion = None;
     cluster.backup_age_s = Some(90_000);
 
     let preconditions = "masters_min: 5, minions_min: 99, backup_hours_max: 24";
@@ -243,6 +244,18 @@ fn a_cut_enforced_by_the_other_masters_has_the_reverse_direction() {
     let expect =
         vec![("m1".to_owned(), held.clone()), ("m3".to_owned(), held), ("m2".to_owned(), minions)];
     assert_eq!(cut(", held_by: others, minions: true"), expect);
+}
+
+#[test]
+fn a_lock_out_needs_a_named_and_suitable_minion() {
+    let lock_out = scenario("  - { do: lock_out, for_ms: 10000 }\n", "");
+
+    let unnamed = ClusterFacts { sacrificed_minion: None, ..healthy_cluster(3) };
+    assert!(plan(&lock_out, &unnamed).refused[0].contains("--sacrifice MINION"));
+
+    let lock_out_refusal = Some("it is frozen".into());
+    let frozen = ClusterFacts { lock_out_refusal, ..healthy_cluster(3) };
+    assert!(plan(&lock_out, &frozen).refused[0].contains("web-1 out, because it is frozen"));
 }
 
 #[test]

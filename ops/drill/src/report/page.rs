@@ -319,6 +319,7 @@ fn log_line(note: &Note) -> Option<(u64, String)> {
         | Note::JobRecord { .. }
         | Note::Ran { .. }
         | Note::Workload { .. }
+        | Note::LockedOut { .. }
         | Note::Restored { .. } => None,
     }
 }

@@ -25,6 +25,7 @@ pub fn from_notes(notes: &[Note]) -> Series {
         | Note::JobRecord { .. }
         | Note::Ran { .. }
         | Note::Workload { .. }
+        | Note::LockedOut { .. }
         | Note::Restored { .. }
         | Note::Unwell { .. } => 0,
     });

@@ -5,6 +5,8 @@
 //! the line, and so is a key that does not apply to its action. Numbers are checked against limits.
 
 use saltern_api_types::drill::{DELAY_MS_MAX, DOWN_MS_MAX, Direction, DiskLevel, FAULT_MS_MAX};
+use saltern_wire::cast;
+use saltern_wire::undo::PERIOD_MIN;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_saphyr::Spanned;
@@ -130,6 +132,10 @@ pub struct Objectives {
     /// key was rejected, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revoked_ms: Option<u64>,
+    /// The longest allowed time from the start of a lock-out until its host has reported the undo,
+    /// in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undone_ms: Option<u64>,
 }
 
 /// The conditions under which a running drill is aborted.
@@ -180,6 +186,9 @@ pub enum ActionKind {
     RotateSecret,
     /// Rejects the key of the minion named by `--sacrifice`, and accepts it again at the end.
     Revoke,
+    /// Blocks new connections from the minion named by `--sacrifice` to the masters, in a guarded
+    /// run that its host must undo.
+    LockOut,
     /// Takes a backup, restores it into an empty cluster on this machine, and compares the result.
     Restore,
     /// Starts a workload, which goes on during the following actions.
@@ -203,6 +212,7 @@ impl ActionKind {
             Self::Drain => "drain",
             Self::RotateSecret => "rotate_secret",
             Self::Revoke => "revoke",
+            Self::LockOut => "lock_out",
             Self::Restore => "restore",
             Self::Start => "start",
             Self::Wait => "wait",
@@ -422,7 +432,7 @@ fn allowed_keys(kind: ActionKind) -> (&'static [&'static str], &'static [&'stati
         ActionKind::Transfer => (&[], &["target"]),
         ActionKind::RotateSecret | ActionKind::Restore => (&[], &[]),
         ActionKind::Start => (&["workload", "for_ms"], &[]),
-        ActionKind::Revoke | ActionKind::Wait => (&["for_ms"], &[]),
+        ActionKind::Revoke | ActionKind::LockOut | ActionKind::Wait => (&["for_ms"], &[]),
     }
 }
 
@@ -469,9 +479,12 @@ fn check_action(action: &Action) -> Result<(), String> {
         FAULT_MS_MAX
     };
 
+    // The duration of a lock-out is the period of its guarded run.
+    let for_ms_min = if action.kind == ActionKind::LockOut { cast::millis(PERIOD_MIN) } else { 1 };
+
     match action.for_ms {
-        Some(for_ms) if !(1..=for_ms_max).contains(&for_ms) => {
-            Err(format!("invalid for_ms {for_ms}; use a value from 1 to {for_ms_max}"))
+        Some(for_ms) if !(for_ms_min..=for_ms_max).contains(&for_ms) => {
+            Err(format!("invalid for_ms {for_ms}; use a value from {for_ms_min} to {for_ms_max}"))
         }
         _ if action.delay_ms.is_some_and(|delay| !(1..=DELAY_MS_MAX).contains(&delay)) => {
             Err(format!("invalid delay_ms; use a value from 1 to {DELAY_MS_MAX}"))
@@ -563,6 +576,7 @@ pub const SHIPPED: &[(&str, &str)] = &[
     ("schedule-failover", include_str!("../../scenarios/schedule-failover.yaml")),
     ("orchestration-failover", include_str!("../../scenarios/orchestration-failover.yaml")),
     ("rollout-failover", include_str!("../../scenarios/rollout-failover.yaml")),
+    ("lock-out", include_str!("../../scenarios/lock-out.yaml")),
 ];
 
 #[cfg(test)]

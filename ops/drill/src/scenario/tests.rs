@@ -97,6 +97,12 @@ fn invalid_keys_and_values_are_reported_with_the_valid_alternatives() {
 }
 
 #[test]
+fn a_lock_out_lasts_at_least_the_shortest_period_of_a_guard() {
+    let text = GOOD.replace("actions:\n", "actions:\n  - { do: lock_out, for_ms: 9999 }\n");
+    assert_parse_error(&text, 5, &["from 10000 to"]);
+}
+
+#[test]
 fn a_workload_is_started_at_most_once_and_for_a_limited_time() {
     let with = |actions: &str| GOOD.replace("actions:\n", &format!("actions:\n{actions}"));
     let start = "  - { do: start, workload: rollout, for_ms: 1000 }\n";

@@ -4,7 +4,7 @@ use super::high::{Declaration, StateBody};
 use super::order::{MissingListenTarget, Step};
 use super::reaction::Reaction;
 use super::requisite::{Requisite, is_requisite};
-use crate::data::{Value, items, list_of, map_of, pairs, python_str, to_json};
+use crate::data::{Value, from_json, items, list_of, map_of, pairs, python_str, to_json};
 use crate::error::SourceLocation;
 use indexmap::IndexMap;
 use saltern_wire::master_options::SaltVersion;
@@ -127,6 +127,36 @@ pub struct Low {
 }
 
 impl State {
+    /// Creates a state that no SLS declares. Requisites among its `arguments` have no effect.
+    pub fn new(
+        module: &str,
+        function: &str,
+        id: &str,
+        name: &str,
+        arguments: &saltern_wire::Map,
+    ) -> Self {
+        let keep_key_order = true;
+        let head = [("state", module), ("name", name), ("__id__", id), ("fun", function)];
+        let mut chunk = Chunk::from_iter(head.map(|(key, text)| (key.into(), text.into())));
+        for (key, value) in arguments {
+            chunk.insert(key.clone(), from_json(value, keep_key_order));
+        }
+
+        Self {
+            id: id.into(),
+            name: name.into(),
+            module: module.into(),
+            function: function.into(),
+            sls: String::new(),
+            location: SourceLocation::default(),
+            chunk,
+            name_order: 0,
+            is_one_of_names: false,
+            reacts_to_watch: false,
+            defect: None,
+        }
+    }
+
     /// Returns the key of this state in the result of a run, which is
     /// `module_|-id_|-name_|-function` as in Salt.
     pub fn tag(&self) -> String {
@@ -251,6 +281,26 @@ impl State {
 }
 
 impl Low {
+    /// Returns a run of `states` in their given order, in which none depends on another.
+    pub fn in_sequence(states: Vec<State>) -> Self {
+        let step = |state| Step {
+            state,
+            is_dry_run: false,
+            dependencies: BTreeSet::new(),
+            is_unconditional: false,
+        };
+        Self {
+            warnings: Vec::new(),
+            steps: (0..states.len()).map(step).collect(),
+            listeners: Vec::new(),
+            missing_listen_targets: Vec::new(),
+            listing: (0..states.len()).collect(),
+            salt_version: SaltVersion::default(),
+            reactions: BTreeSet::new(),
+            states: states.into_iter().map(Arc::new).collect(),
+        }
+    }
+
     /// Returns the states in the order in which they run.
     pub fn states(&self) -> impl Iterator<Item = &State> {
         self.steps.iter().filter(|step| !step.is_dry_run).map(|step| &*self.states[step.state])

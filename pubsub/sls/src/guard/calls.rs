@@ -87,7 +87,7 @@ impl Role {
 
             ("cmd", "name") if is_script && call.keywords.contains_key("source") => Self::Arguments,
             ("cmd", "name" | "source") if is_script => Self::Program,
-            ("cmd", "name") | ("at", "job") | (_, "cmd" | "command") => Self::Command,
+            ("cmd", "name" | "undo") | ("at", "job") | (_, "cmd" | "command") => Self::Command,
             ("cron", "name") if function == "present" => Self::Command,
             ("cmd", "args") | (_, "opts" | "options" | "extra_args") => Self::Arguments,
             _ if name.ends_with("_opts") || name.ends_with("_options") => Self::Arguments,

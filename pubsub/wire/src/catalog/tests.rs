@@ -168,7 +168,7 @@ fn shadow_mode_allows_only_these_functions_besides_the_strictly_read_only_ones()
         saltutil.sync_serializers saltutil.sync_states saltutil.sync_utils slsutil.boolstr
         slsutil.deserialize slsutil.dir_exists slsutil.file_exists slsutil.findup slsutil.merge
         slsutil.merge_all slsutil.path_exists slsutil.serialize slsutil.update state.list_disabled
-        state.list_owed saltutil.sync_beacons
+        state.list_owed state.list_undoable saltutil.sync_beacons
         key.finger key.finger_master saltutil.pillar_refresh saltutil.sync_clouds
         saltutil.sync_engines saltutil.sync_executors saltutil.sync_log_handlers
         saltutil.sync_matchers saltutil.sync_output saltutil.sync_outputters saltutil.sync_pillar
@@ -202,7 +202,7 @@ fn these_functions_declare_nothing_for_limited_callers() {
         match.pillar_pcre match.search_by pillar.filter_by publish.full_data publish.publish
         publish.runner saltutil.revoke_auth saltutil.runner saltutil.ssh saltutil.wheel
         schedule.copy schedule.move slsutil.renderer ssh.host_keys ssh.user_keys state.high
-        state.low state.single state.template state.template_str temp.dir temp.file
+        state.low state.single state.template state.template_str state.undo temp.dir temp.file
         gpg.import_key npm.install npm.uninstall
         test.cross_test test.get_opts virt.define_xml_str
         sdb.get vault.list_secrets vault.read_secret

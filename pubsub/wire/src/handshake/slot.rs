@@ -59,6 +59,10 @@ pub struct Slot {
 }
 
 impl Ticket {
+    /// The ticket of a probe that has no reservation. It gives no precedence, and only asks the
+    /// master not to reserve a slot that the probe cannot wait for.
+    pub const PROBE: Self = Self { number: u64::MAX, secret: [0; 16] };
+
     /// Encodes the ticket. In a hello, these bytes follow the protocol version.
     #[must_use]
     pub fn to_bytes(self) -> [u8; TICKET_BYTES] {

@@ -54,6 +54,9 @@ pub enum Program {
     /// A process of `saltern-minion` that runs states. Its points are armed through the
     /// environment.
     StateRun,
+    /// A process of `saltern-minion` that journals, confirms or undoes a state run. Its points are
+    /// armed like those of a supervisor. `saltern-minion guard` obeys only its environment.
+    Guard,
 }
 
 const fn point(name: &'static str, program: Program, fallible: bool) -> Point {
@@ -61,8 +64,8 @@ const fn point(name: &'static str, program: Program, fallible: bool) -> Point {
 }
 
 /// All fault points: the named places at which a test can make a program die, sleep or fail.
-pub const POINTS: [Point; 48] = {
-    use Program::{Master, Minion, StateRun, Supervisor};
+pub const POINTS: [Point; 58] = {
+    use Program::{Guard, Master, Minion, StateRun, Supervisor};
 
     [
         point("log.append.before", Master, true),
@@ -113,6 +116,16 @@ pub const POINTS: [Point; 48] = {
         point("state.change.after", StateRun, false),
         point("state.clear.before", StateRun, false),
         point("state.clear.after", StateRun, false),
+        point("guard.record.after", Guard, false),
+        point("guard.armed.after", Guard, false),
+        point("undo.record.before", Guard, false),
+        point("undo.record.after", Guard, false),
+        point("guard.confirm.before", Guard, false),
+        point("guard.undo.before", Guard, false),
+        point("undo.step.after", Guard, false),
+        point("guard.network.before", Guard, false),
+        point("guard.report.after", Guard, false),
+        point("guard.disarm.before", Guard, false),
     ]
 };
 
@@ -397,9 +410,13 @@ mod armed {
     ///
     /// A job supervisor (the child process that runs one job) inherits this path from its minion,
     /// and only fetches its faults from there. It must not serve the socket even if its minion is
-    /// dead, because the restarted minion will.
+    /// dead, because the restarted minion will. The processes of a guarded run ignore the path.
     fn listen(path: &std::path::Path) {
-        if std::env::args_os().nth(1).is_some_and(|argument| argument == "supervise") {
+        let subcommand = std::env::args_os().nth(1).unwrap_or_default();
+        if subcommand == "guard" || subcommand == "probe" {
+            return;
+        }
+        if subcommand == "supervise" {
             fetch_supervisor_faults(path).into_iter().for_each(arm);
             return;
         }
@@ -435,7 +452,8 @@ mod armed {
     ///
     /// Each call counts as one pass through every fault point in the supervisor's code.
     fn take_supervisor_faults() -> String {
-        let of_supervisors = |point: &&super::Point| point.program == Program::Supervisor;
+        let of_supervisors =
+            |point: &&super::Point| matches!(point.program, Program::Supervisor | Program::Guard);
         let due = POINTS.iter().filter(of_supervisors).filter_map(|point| {
             let action = match take_due_action(index_of(point.name)?)? {
                 Action::Panic => "panic".to_owned(),

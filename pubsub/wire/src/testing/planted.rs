@@ -124,6 +124,8 @@ pub enum Planted {
     DestroyedMachineKeepsKey,
     /// A machine with several instances is not reported as an orphan.
     DuplicateNotReported,
+    /// The probe of a guarded run asks through the agent's session, instead of connecting again.
+    ProbeThroughOldSession,
     /// A row is stored, but does not decode if a map in it begins with one particular key. The
     /// fuzzers have to find this bug, and the simulation does not.
     RowWithKeyUnreadable,
@@ -169,7 +171,7 @@ mod chosen {
     use std::sync::OnceLock;
 
     /// All deliberate bugs that tests can enable, each with its name for `SALTERN_PLANTED`.
-    pub const ALL: [(Planted, &str); 44] = [
+    pub const ALL: [(Planted, &str); 45] = [
         (Planted::PoisonousEvent, "poisonous-event"),
         (Planted::AcknowledgeBeforeFsync, "acknowledge-before-fsync"),
         (Planted::VoteNotPersisted, "vote-not-persisted"),
@@ -212,6 +214,7 @@ mod chosen {
         (Planted::EmptyListingTrusted, "empty-listing-trusted"),
         (Planted::DestroyedMachineKeepsKey, "destroyed-machine-keeps-key"),
         (Planted::DuplicateNotReported, "duplicate-not-reported"),
+        (Planted::ProbeThroughOldSession, "probe-through-old-session"),
         (Planted::RowWithKeyUnreadable, "row-with-key-unreadable"),
         (Planted::ValueWithKeyUnreadable, "value-with-key-unreadable"),
     ];

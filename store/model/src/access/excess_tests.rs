@@ -96,3 +96,21 @@ fn the_permission_to_apply_states_allows_their_plan_and_nothing_else() {
         assert!(!is_allowed(&sets, line, "db-1"), "{permission}: {line}");
     }
 }
+
+#[test]
+fn an_undo_needs_full_control_but_a_guard_does_not() {
+    let sets = [set("state.*", "*"), set("cmd.run", "db-*")];
+    for (line, is_for_limited_callers) in [
+        ("state.apply web confirm_within=60 undo_on_failure=True", true),
+        ("state.apply_plan 1 confirm_within=60 undo_on_failure=True", true),
+        ("state.plan undo=1", false),
+        ("state.apply_plan 1 undo=1", false),
+        ("state.undo last", false),
+        ("state.undo last test=True", false),
+        ("state.undo", false),
+        ("state.single module.run state.undo", false),
+    ] {
+        assert_eq!(is_allowed(&sets, line, "web-1"), is_for_limited_callers, "{line}");
+        assert!(is_allowed(&sets, line, "db-1"), "{line}");
+    }
+}

@@ -22,12 +22,13 @@ pub use view::{
 };
 
 use crate::http_request::is_http_url;
-use saltern_wire::JobId;
 use saltern_wire::batch::BatchSize;
 use saltern_wire::duration::{self, DurationError};
 use saltern_wire::id::AutomationId;
 use saltern_wire::plan::PlanId;
 use saltern_wire::time::human_millis;
+use saltern_wire::undo::{PERIOD_DEFAULT, PeriodError, check_period};
+use saltern_wire::{JobId, cast};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -102,6 +103,14 @@ pub struct RolloutRequest {
     /// Whether the changed minions keep the change if the rollout fails.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_rollback: bool,
+    /// The time within which a changed minion must make a new connection to a master, in
+    /// milliseconds. Otherwise it undoes its run, and counts as failed. This time is added to
+    /// `timeout_ms` and `time_limit_ms`. The default is one minute, and 0 turns the guard off.
+    #[serde(default = "default_period_ms", skip_serializing_if = "is_default_period")]
+    pub confirm_within_ms: u64,
+    /// Whether a minion undoes its run of the plan if a state or a health check fails in it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub undo_on_failure: bool,
 }
 
 /// An operator's command to a rollout that has been started.
@@ -181,6 +190,9 @@ pub enum RolloutOptionError {
         /// The shortest valid duration in milliseconds.
         least: u64,
     },
+    /// The period of the guard is too short or too long.
+    #[error(transparent)]
+    Period(#[from] PeriodError),
     /// The URL of the check is invalid.
     #[error(
         "invalid URL for a rollout's --check; specify at most {URL_BYTES_MAX} ASCII characters \
@@ -220,14 +232,28 @@ impl RolloutRequest {
             window: None,
             back_to: None,
             no_rollback: false,
+            confirm_within_ms: default_period_ms(),
+            undo_on_failure: false,
         }
     }
 
     /// Returns the time for which the rollout waits for a minion that has started to apply states,
-    /// including the period of its health checks. Returns `None` if there is no limit.
+    /// including the periods of its health checks and its guard. Returns `None` without a limit.
     pub fn run_time_max(&self) -> Option<Duration> {
         let millis = self.time_limit_ms.saturating_add(self.healthy_for_ms);
+        let millis = millis.saturating_add(self.confirm_within_ms);
         (self.time_limit_ms > 0).then(|| Duration::from_millis(millis))
+    }
+
+    /// Returns the time for which the rollout waits for a changed minion that is offline. A minion
+    /// that has cut itself off begins its undo only after the period of its guard.
+    pub fn offline_time_max(&self) -> Duration {
+        Duration::from_millis(self.timeout_ms.saturating_add(self.confirm_within_ms))
+    }
+
+    /// Returns whether the minions undo a run that cuts them off (ADR 148).
+    pub fn is_guarded(&self) -> bool {
+        self.confirm_within_ms > 0
     }
 
     /// Checks the options that do not depend on the cluster.
@@ -263,6 +289,9 @@ impl RolloutRequest {
             }
         }
 
+        if self.is_guarded() {
+            check_period(Duration::from_millis(self.confirm_within_ms))?;
+        }
         if self.no_rollback && self.back_to.is_some() {
             return Err(RolloutOptionError::RollbackConflict);
         }
@@ -321,6 +350,14 @@ fn default_time_limit_ms() -> u64 {
     TIME_LIMIT_MS_DEFAULT
 }
 
+fn default_period_ms() -> u64 {
+    cast::millis(PERIOD_DEFAULT)
+}
+
+fn is_default_period(millis: &u64) -> bool {
+    *millis == default_period_ms()
+}
+
 fn is_default_time_limit(millis: &u64) -> bool {
     *millis == TIME_LIMIT_MS_DEFAULT
 }
@@ -354,6 +391,10 @@ mod tests {
 
         for (request, message) in [
             (request(""), "a rollout cannot have 0 waves; specify 1 to 32"),
+            (
+                RolloutRequest { confirm_within_ms: 9_000, ..valid.clone() },
+                "confirm_within cannot be",
+            ),
             (request("5,10%,5"), "each wave counts the minions of the earlier ones too"),
             (
                 RolloutRequest { soak_ms: u64::MAX, ..valid.clone() },

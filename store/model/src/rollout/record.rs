@@ -22,6 +22,7 @@ use saltern_wire::job::{Job, Progress, bitmap};
 use saltern_wire::plan::{APPLY_PLAN, KEY_CHANGED_SINCE_PLAN, PLAN};
 use saltern_wire::sensitive::Sensitive;
 use saltern_wire::target::Target;
+use saltern_wire::undo::{CONFIRM_KEYWORD, UNDO_ON_FAILURE_KEYWORD};
 use saltern_wire::{JobId, LogicalTime, Map, MinionId, Value, cast};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,6 +69,9 @@ pub struct RolloutSpec {
     /// freezes those whose keys are still accepted.
     #[serde(with = "bitmap")]
     pub minions: RoaringBitmap,
+    /// The ordinals of the stock minions and attached hosts, if the rollout is guarded.
+    #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty", with = "bitmap")]
+    pub unguarded: RoaringBitmap,
     /// What the proposing master's catalog says about the plan and the rollout's jobs.
     #[serde(default, skip_serializing_if = "RolloutExcerpt::is_empty")]
     pub excerpt: RolloutExcerpt,
@@ -251,6 +255,9 @@ pub struct Rollout {
     /// The minions that stopped answering after they had started to apply the plan.
     #[serde(with = "bitmap")]
     pub lost: RoaringBitmap,
+    /// The minions that have undone their run of the plan by themselves. They have also failed.
+    #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty", with = "bitmap")]
+    pub undone: RoaringBitmap,
     /// The minions that were offline at their turn, in their wave or in the rollback.
     #[serde(with = "bitmap")]
     pub absent: RoaringBitmap,
@@ -365,6 +372,16 @@ impl RolloutSpec {
                 ("state.apply", Vec::new(), keywords, seconds)
             }
         };
+
+        if self.request.is_guarded() && purpose != JobPurpose::Check {
+            let period_seconds = self.request.confirm_within_ms.div_ceil(1000);
+            keywords.insert(CONFIRM_KEYWORD.into(), period_seconds.into());
+        }
+
+        // Undoing a failed rollback would bring the bad change back.
+        if self.request.undo_on_failure && purpose == JobPurpose::Apply {
+            keywords.insert(UNDO_ON_FAILURE_KEYWORD.into(), true.into());
+        }
 
         keywords.insert(HEALTH_KEYWORD.into(), seconds.into());
         Invocation { function: function.into(), arguments, keywords }
@@ -482,6 +499,7 @@ impl Rollout {
             since: now,
             jobs: Vec::new(),
             lost: RoaringBitmap::new(),
+            undone: RoaringBitmap::new(),
             absent: RoaringBitmap::new(),
             frozen: RoaringBitmap::new(),
             unchecked: RoaringBitmap::new(),
@@ -626,6 +644,12 @@ impl Rollout {
             behind |= &step.minions - passed;
         }
         (included & self.changed()) - behind
+    }
+
+    /// Returns the minions that have undone the plan and have no step in the rollback. One with
+    /// steps still takes them, because they may repair what its undo has left.
+    pub fn undone_without_steps(&self) -> RoaringBitmap {
+        self.spec.back_to.iter().fold(self.undone.clone(), |rest, step| rest - &step.minions)
     }
 
     /// Returns the job that the rollout waits for.

@@ -75,6 +75,13 @@ pub struct RolloutView {
     /// milliseconds. It is 0 if there is no limit.
     #[serde(default)]
     pub time_limit_ms: u64,
+    /// The time within which a changed minion must make a new connection to a master, or else undo
+    /// its run, in milliseconds. It is 0 if the rollout is not guarded.
+    #[serde(default)]
+    pub confirm_within_ms: u64,
+    /// Whether a minion undoes its run of the plan if a state or a health check fails in it.
+    #[serde(default)]
+    pub undo_on_failure: bool,
     /// The scheme, host and port of the URL that is checked after each wave. The rest is hidden,
     /// because it may contain a password.
     pub check_site: Option<String>,
@@ -105,6 +112,13 @@ pub struct RolloutPreview {
     pub budget: u32,
     /// The number of minions that could be changed at the same time.
     pub concurrency: u32,
+    /// The time within which a changed minion must make a new connection to a master, or else undo
+    /// its run, in milliseconds. It is 0 if the rollout is not guarded.
+    #[serde(default)]
+    pub confirm_within_ms: u64,
+    /// Whether a minion undoes its run of the plan if a state or a health check fails in it.
+    #[serde(default)]
+    pub undo_on_failure: bool,
     /// The ids of the minions in each wave, sorted.
     pub waves: Vec<Vec<MinionId>>,
     /// The plan's targets that did not return for it. They would be frozen, but in no wave.
@@ -149,9 +163,10 @@ pub enum RolloutStatus {
     RollingBack,
     /// All waves are done, and fewer minions have failed than the budget allows.
     Succeeded,
-    /// The rollout has stopped. The changed minions keep the change.
+    /// The rollout has stopped. The changed minions keep the change, unless they have undone it.
     Stopped,
-    /// The rollout has stopped, and every changed minion has passed all steps of its rollback.
+    /// The rollout has stopped, and every changed minion has passed all steps of its rollback, or
+    /// has no steps and has undone the change.
     RolledBack,
     /// The rollout has stopped, and at least one changed minion lacks the earlier revision.
     RollbackFailed,
@@ -320,7 +335,7 @@ pub enum MinionState {
     Applying,
     /// The minion has applied the plan, and has passed every check so far.
     Healthy,
-    /// A state or a health check has failed on the minion.
+    /// A state or a health check has failed on the minion, or it has undone its run.
     Failed,
     /// The minion has started, and then stopped answering, exceeded the time limit or was given up.
     /// It counts as failed.

@@ -7,8 +7,22 @@ use super::view::{
 use crate::freeze::name_some;
 use saltern_wire::MinionId;
 use saltern_wire::text::plural;
+use saltern_wire::time::human_millis;
 
 impl RolloutPreview {
+    /// Returns the sentence that says when a minion would undo the change by itself.
+    pub fn guard_text(&self) -> String {
+        let period = human_millis(self.confirm_within_ms);
+        let cut_off = format!("it cannot reach a master for {period}");
+        let failure = "a state or a health check fails";
+        match (self.confirm_within_ms > 0, self.undo_on_failure) {
+            (true, true) => format!("A minion undoes the change if {cut_off}, or if {failure}."),
+            (true, false) => format!("A minion undoes the change if {cut_off}."),
+            (false, true) => format!("A minion undoes the change only if {failure}."),
+            (false, false) => "A minion that the change cuts off does not undo it.".into(),
+        }
+    }
+
     /// Returns the sentences that say when the rollout would stop, what would happen then, and how
     /// many minions it would change at a time.
     pub fn stop_text(&self) -> String {

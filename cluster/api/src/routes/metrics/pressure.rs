@@ -183,6 +183,12 @@ fn register_attach_queue(registry: &mut Registry, api: &Api) {
     let window = seconds_gauge(api.sessions.reconnect_window());
     registry.register_with_unit("reconnect_window", help, Unit::Seconds, window);
 
+    let help = "The number of probes that this master has answered for accepted minions. A guarded \
+                state run sends them to check that its host can still connect to a master";
+    let probes: Counter = Counter::default();
+    probes.inc_by(api.sessions.probes());
+    registry.register("guard_probes", help, probes);
+
     let help = "The number of connection slots that this master has granted to waiting minions \
                 and that they have not used yet";
     register_gauge(registry, "attach_slots_waiting", help, cast::saturating::<u64>(queue.waiting));

@@ -10,6 +10,7 @@ use saltern_api_types::wording::{automation_command, shell_argument};
 use saltern_model::automation::window::WindowView;
 use saltern_model::automation::{AutomationId, PauseReason};
 use saltern_model::freeze::{NAMED_MAX, name_first, name_some};
+use saltern_model::host::UndoSummary;
 use saltern_model::rollout::RolloutWait;
 use saltern_render::PillarRestrictions;
 use saltern_sls::pillar::{
@@ -37,6 +38,8 @@ pub(super) struct MinionFacts {
     pub pillar: PillarFacts,
     /// The result of [`environments_ahead`], or `None` if the record cannot be read.
     pub ahead_in: Option<BTreeSet<String>>,
+    /// The newest undo whose states no later run has applied again.
+    pub undone: Option<UndoSummary>,
 }
 
 /// Work that may still run states.
@@ -83,6 +86,7 @@ enum Setting {
     BrokenPillar,
     DisabledSchedules { names: String },
     NewerRevision { environment: String },
+    Undone { source: String },
 }
 
 /// Returns the obstacles of `minions` and of `work`, and the checks that were not made. `minions`
@@ -94,7 +98,7 @@ pub(super) fn list(
 ) -> (Vec<Obstacle>, Vec<Unchecked>) {
     let mut settings: BTreeMap<Setting, Vec<MinionId>> = BTreeMap::new();
     let mut unchecked: BTreeMap<UncheckedReason, Unchecked> = BTreeMap::new();
-    for MinionFacts { id, grains, pillar, ahead_in } in minions {
+    for MinionFacts { id, grains, pillar, ahead_in, undone } in minions {
         let mut reasons = vec![UncheckedReason::OnlyOnHost];
         reasons.extend_from_slice(of_all);
 
@@ -103,6 +107,11 @@ pub(super) fn list(
         }
         for environment in ahead_in.unwrap_or_default() {
             settings.entry(Setting::NewerRevision { environment }).or_default().push(id.clone());
+        }
+
+        if let Some(undo) = undone {
+            let source = undo.to_string();
+            settings.entry(Setting::Undone { source }).or_default().push(id.clone());
         }
 
         if let Some(grains) = &grains {
@@ -263,6 +272,12 @@ impl Setting {
                 format!("the scheduled runs of {names}"),
                 edit_pillar("delete `enabled: false`", "schedule"),
             ),
+            Self::Undone { source } => (
+                ObstacleKind::Undone,
+                source,
+                "automatic runs of the undone SLS with the same files and pillar".to_owned(),
+                "publish a fix, or apply the states yourself with `saltern apply`".to_owned(),
+            ),
             Self::NewerRevision { environment } => (
                 ObstacleKind::NewerRevision,
                 format!("a newer revision of {environment} than the current one was applied"),
@@ -414,6 +429,7 @@ mod tests {
             grains: grains.as_object().cloned(),
             pillar,
             ahead_in: Some(BTreeSet::new()),
+            undone: None,
         }
     }
 
@@ -460,6 +476,17 @@ mod tests {
                 "a, c | the pillar disables schedules of the minion | the scheduled runs of own",
             ],
         );
+    }
+
+    #[test]
+    fn an_undo_is_listed_with_its_job() {
+        let jid = JID.parse().expect("a jid");
+        let undo = UndoSummary { jid, time: saltern_wire::LogicalTime::ZERO, by_operator: false };
+        let calm = minion("a", json!({}), Ok(PillarRestrictions::default()));
+
+        let found = lines(vec![MinionFacts { undone: Some(undo), ..calm }], &[]);
+
+        assert_lines(&found, &[&format!("a | the host undid job {JID} | automatic runs")]);
     }
 
     #[test]

@@ -84,6 +84,9 @@ pub async fn list(
             grains: tables.facts(&id).ok().flatten().map(|record| record.facts),
             pillar: pillars.remove(&id).unwrap_or(Err(UncheckedReason::PillarNotRendered)),
             ahead_in: ahead_in(&id),
+            undone: tables
+                .ordinal_of(&id)
+                .and_then(|ordinal| tables.health_of(ordinal).ok()?.undone),
             id,
         });
         let (obstacles, unchecked) = listing::list(facts, &work, &of_all);

@@ -11,6 +11,7 @@ use saltern_wire::args::{Args, ArgumentError};
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::function::{Invocation, check_name};
 use saltern_wire::target::{Target, TargetKind};
+use saltern_wire::undo::{CONFIRM_KEYWORD, UNDO_ON_FAILURE_KEYWORD};
 use saltern_wire::value::repr;
 use saltern_wire::{
     JobId, Map, OMITTED, StateResult, Value, cast, omitted_returns, returner, salt_states,
@@ -100,6 +101,8 @@ pub(super) fn parse_state(args: &Args, call: &StateCall) -> Result<Task, Argumen
         ("exclude", args.get("exclude").cloned()),
         ("queue", Some(args.get("queue").cloned().unwrap_or(Value::Bool(false)))),
         ("concurrent", Some(Value::from(args.flag("concurrent", false)?))),
+        (CONFIRM_KEYWORD, args.get(CONFIRM_KEYWORD).cloned()),
+        (UNDO_ON_FAILURE_KEYWORD, args.optional_flag(UNDO_ON_FAILURE_KEYWORD)?.map(Value::from)),
     ];
     let invocation = Invocation {
         function: function.unwrap_or_default().into(),

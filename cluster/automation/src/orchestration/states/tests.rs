@@ -206,6 +206,7 @@ fn the_arguments_of_a_state_run_reach_its_job() {
         "tgt": ["web-1", 2], "tgt_type": "list", "sls": ["a", "b"], "saltenv": "prod",
         "pillar": {"k": 1}, "pillarenv": "dev", "exclude": "c", "queue": true, "batch": "50%",
         "failhard": true, "subset": 4, "timeout": 90, "deadline": "1m", "ret": "db", "ssh": false,
+        "confirm_within": 30, "undo_on_failure": true,
     });
     let (work, _) = run_one("salt.state", arguments, Finished::NoMinions);
 
@@ -217,7 +218,7 @@ fn the_arguments_of_a_state_run_reach_its_job() {
         Value::from(request.keywords),
         json!({
             "pillar": {"k": 1}, "pillarenv": "dev", "saltenv": "prod", "exclude": "c",
-            "queue": true, "concurrent": false,
+            "queue": true, "concurrent": false, "confirm_within": 30, "undo_on_failure": true,
         })
     );
     assert!(request.batch.is_some_and(|batch| batch.failhard));

@@ -44,6 +44,10 @@ const EARLY_TOLERANCE: Duration = Duration::from_millis(5);
 /// later without a reservation.
 const WAIT_MAX: Duration = Duration::from_secs(45);
 
+/// The longest wait for which a probe gets a reservation. A probe gives up after five seconds, so
+/// it would waste a much later one.
+const PROBE_WAIT_MAX: Duration = Duration::from_millis(2500);
+
 /// The retry delay for a minion that got no reservation. By then, about half of a full queue has
 /// drained.
 const FULL_WAIT: Duration = Duration::from_secs(20);
@@ -209,9 +213,10 @@ impl Slots {
         now: Duration,
     ) -> SlotDecision {
         self.poll(now);
+        let wait_max = if ticket == Some(Ticket::PROBE) { PROBE_WAIT_MAX } else { WAIT_MAX };
         match ticket.filter(|ticket| self.is_valid_ticket(ticket)) {
             Some(ticket) => self.arrive_with_ticket(ticket, now),
-            None => self.arrive_without_ticket(source, secret, now),
+            None => self.arrive_without_ticket(source, secret, wait_max, now),
         }
     }
 
@@ -320,7 +325,8 @@ impl Slots {
     /// Handles a connecting minion that has no valid ticket (proof of a reserved time slot).
     ///
     /// A token bucket paces the handshakes. The minion enters at once if an unreserved token is
-    /// available. Otherwise it gets a later slot if possible, with a ticket that contains `secret`.
+    /// available. Otherwise it gets a slot within `wait_max` if possible, with a ticket that
+    /// contains `secret`.
     ///
     /// `source` is the minion's address. A source is wasteful if it has let too many of its chances
     /// to attach go unused.
@@ -328,6 +334,7 @@ impl Slots {
         &mut self,
         source: &str,
         secret: [u8; 16],
+        wait_max: Duration,
         now: Duration,
     ) -> SlotDecision {
         let stats = self.sources.get(source);
@@ -362,7 +369,7 @@ impl Slots {
         } else {
             self.last_slot.max(self.last_postponed_slot) + slot_spacing
         });
-        if held >= held_max || at.saturating_sub(now) > WAIT_MAX {
+        if held >= held_max || at.saturating_sub(now) > wait_max {
             self.counts.refused += 1;
             let slot = slot(FULL_WAIT, None);
             return if is_wasteful { SlotDecision::Refuse(slot) } else { SlotDecision::Wait(slot) };

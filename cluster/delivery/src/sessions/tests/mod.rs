@@ -15,6 +15,7 @@ mod link;
 mod liveness;
 mod output;
 mod peers;
+mod probes;
 mod quota;
 mod scheduled_runs;
 mod standby;

@@ -452,6 +452,7 @@ fn start_rollout(
         concurrency: None,
         back_to: Vec::new(),
         minions: RoaringBitmap::from([ordinal.0]),
+        unguarded: Default::default(),
         earlier_runs: Vec::new(),
         excerpt: RolloutExcerpt::default(),
     };

@@ -153,6 +153,7 @@ impl Scene {
                 concurrency: None,
                 back_to: Vec::new(),
                 minions: ordinals.clone(),
+                unguarded: Default::default(),
                 earlier_runs: Vec::new(),
                 excerpt: RolloutExcerpt::default(),
             };

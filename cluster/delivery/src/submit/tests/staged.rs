@@ -6,6 +6,7 @@ use saltern_model::access::Grant;
 use saltern_model::automation::workflow::Starter;
 use saltern_model::environment::{Advance, FilesCommand};
 use saltern_store::command::Command;
+use saltern_wire::authoriser::Excess;
 use saltern_wire::files::{Environment, ObjectId, Source, SourceKind, TreeKind};
 use saltern_wire::function::Invocation;
 use saltern_wire::plan::{APPLY_PLAN, PLAN, STAGED_KEYWORD};
@@ -68,6 +69,7 @@ async fn a_plan_gets_the_staged_revisions_that_it_asks_for_and_names_them() {
 
     for (words, commit, argument) in [
         ("app", CURRENT, None),
+        ("undo=1 staged=own", CURRENT, None),
         ("app staged=own", STAGED, Some("files/base")),
         ("app saltenv=dev staged=own", CURRENT, None),
         ("app saltenv=dev staged=own,files/base", STAGED, Some("files/base")),
@@ -122,4 +124,22 @@ async fn no_automatic_job_gets_a_staged_revision() {
             assert_eq!(is_refused, is_automatic, "{function} {words} of {origin:?}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn applying_an_undo_takes_the_callers_guard_and_needs_full_control() {
+    let scene = protected_scene();
+    let operator = JobOrigin::Operator { actor: &scene.ann, trace: None };
+    let request = RequestId::from_bytes([1; 16]);
+    let plan = spec(&scene, PLAN, "undo=1");
+    let plan = scene.jobs.submit_for(operator, plan, request, PROPOSE_TIMEOUT).await.unwrap().0.jid;
+
+    let words = format!("{plan}-0 confirm_within=30 undo_on_failure=True");
+    let prepared = scene.jobs.prepare(operator, spec(&scene, APPLY_PLAN, &words)).await.unwrap();
+
+    let job = prepared.job();
+    assert_eq!(job.keywords["confirm_within"], 30);
+    assert_eq!(job.keywords["undo_on_failure"], true);
+    let excesses = job.excerpt.excesses.concat();
+    assert!(matches!(&excesses[..], [Excess::Argument { name, .. }] if name == "undo"));
 }

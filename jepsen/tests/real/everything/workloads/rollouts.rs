@@ -2,6 +2,9 @@
 //! while the failed and the unfinished ones are fewer than the budget. A wave with no healthy
 //! minion stops the rollout (P14).
 //!
+//! The rollouts are guarded. No fault keeps a minion from all masters for nearly as long as the
+//! period, so each host can complete a handshake in time, and no run may be undone (ADR 148).
+//!
 //! Stock minions have no plans, so they take no part.
 
 use super::{Definitions, Workload};
@@ -17,11 +20,21 @@ use saltern_jepsen::real::describe_output;
 use saltern_model::rollout::{MinionState, RolloutStatus, RolloutView};
 use saltern_wait::Wait;
 use saltern_wire::job::Progress;
+use saltern_wire::undo::UNDONE_TAG;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// The change that is rolled out.
-const CHANGE: &str = "change: {cmd.run: [name: 'MARK {{ pillar.label }} 1 {{ pillar.note }}']}\n";
+/// The change that is rolled out. Undoing it leaves a run on the host, even if no result says so.
+const CHANGE: &str = "\
+label: {file.managed: [name: 'MARK.{{ grains.id }}', contents: '{{ pillar.label }}']}
+change:
+  cmd.run:
+    - name: 'MARK {{ pillar.label }} 1 {{ pillar.note }}'
+    - undo: 'MARK undone 0 {{ pillar.label }}'
+";
+
+/// The token of the run that undoes [`CHANGE`]. Its note is the token of the rollout.
+const UNDONE: &str = "undone";
 
 /// The note with which the change fails.
 const BAD: &str = "fail";
@@ -90,6 +103,7 @@ impl Workload for Rollouts {
         }
 
         if let Outcome::Acknowledged(view) = &mut outcome {
+            ensure!(view.confirm_within_ms > 0, "{token} is not guarded");
             *view = finish(operator, view).await?;
         }
         self.started.push(Rollout { token, budget, outcome: outcome.map(reports_of) });
@@ -97,13 +111,27 @@ impl Workload for Rollouts {
     }
 
     fn check(&self, evidence: &Evidence) -> Vec<String> {
-        let mut violations = Vec::new();
+        let mut violations = check_nothing_undone(evidence);
         for rollout in &self.started {
             violations.extend(rollout.check_pace(&evidence.runs_of(&rollout.token)));
             violations.extend(rollout.check_minions(evidence));
         }
         violations
     }
+}
+
+/// Checks that no host has undone a run, by the hosts' log and by the results of all workloads.
+fn check_nothing_undone(evidence: &Evidence) -> Vec<String> {
+    let mut violations = Vec::new();
+    for run in evidence.runs_of(UNDONE) {
+        violations.push(format!("{} undid the harmless change {}", run.minion, run.note));
+    }
+    for JobResult { jid, minion, output, .. } in &evidence.results {
+        if let Some(report) = output.as_ref().and_then(|output| output.get(UNDONE_TAG)) {
+            violations.push(format!("{minion} undid the job {jid}: {}", report["comment"]));
+        }
+    }
+    violations
 }
 
 /// Waits for the end of the rollout `started`, releases its minions, and returns its final view.
@@ -271,4 +299,17 @@ fn a_rollout_stops_within_its_budget_only_after_a_late_failure_or_an_unhealthy_w
     assert!(check(1, "state.apply_plan", 1).is_empty() && check(2, "state.check", 1).is_empty());
     assert!(check(2, "state.apply_plan", 2).is_empty());
     assert_violation(&check(2, "state.apply_plan", 1), "minion-3 Pending");
+}
+
+#[test]
+fn an_undo_is_found_on_its_host_and_in_its_result() {
+    let on_host = Evidence::made_up(&["start minion-1 undone a"]);
+    assert_violation(&Rollouts::default().check(&on_host), "minion-1 undid the harmless change a");
+
+    let result = JobResult {
+        output: Some(json!({ UNDONE_TAG: { "comment": "No master could be reached" } })),
+        ..JobResult::made_up("minion-2", "state.apply_plan", Progress::Interrupted)
+    };
+    let reported = Evidence { results: vec![result], ..Evidence::default() };
+    assert_violation(&Rollouts::default().check(&reported), "minion-2 undid the job 1");
 }

@@ -94,7 +94,7 @@ async fn a_rollout_ends_although_a_state_hangs() -> anyhow::Result<()> {
     lab.shell.run("saltern plan -t 120 '*' app")?;
     let plan = lab.shell.run(&format!("saltern job list --limit 1 | {FIRST_JID}"))?;
 
-    let options = "--waves 100% --budget 2 --time-limit 10s --yes";
+    let options = "--waves 100% --budget 2 --time-limit 10s --confirm-within none --yes";
     let start = format!("saltern apply {plan} {options}");
     lab.shell.check_output(&start, 1, &["was still applying states at the time limit"])?;
 

@@ -5,6 +5,7 @@ mod backwards;
 mod commands;
 mod ends_of_waits;
 pub mod failover;
+mod guarded;
 mod kept;
 mod last_good;
 mod left_out;

@@ -163,6 +163,7 @@ impl Engine {
         let watch =
             changed.map(|changed| changed.iter().map(|other| encode_chunk(other)).collect());
         self.send_progress()?;
+        low.retain(|key, value| key != "undo" || *value != false);
         let engine_keys = low.keys().filter(|key| is_global_argument(key)).cloned().collect();
 
         // `runas` and `umask` also apply to the built-in functions that the state calls.

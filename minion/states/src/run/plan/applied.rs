@@ -78,6 +78,9 @@ struct Resource {
     content: Option<Digest>,
 }
 
+/// The records of some resources before a run. A resource that was never applied has none.
+type FormerResources = BTreeMap<Digest, Option<Resource>>;
+
 impl AppliedRecord {
     /// Reads the record from `data_dir`. Returns an empty record if the file is missing or
     /// unreadable.
@@ -138,6 +141,20 @@ impl AppliedRecord {
             self.jobs.retain(|_, recorded| Some(*recorded) != oldest);
         }
         self.jobs.insert(subject, job);
+    }
+
+    /// Saves the records of `resources` for [`restore_applied`], beside the undo journal in
+    /// `journal_dir`. A write error is only logged.
+    pub(super) fn save_for_undo(&self, journal_dir: &Path, resources: &[Digest]) {
+        let former: FormerResources =
+            resources.iter().map(|digest| (*digest, self.resources.get(digest).cloned())).collect();
+        let content = rmp_serde::to_vec(&former).map_err(io::Error::other);
+        if let Err(error) =
+            content.and_then(|bytes| SystemDisk.replace(&journal_dir.join(FILE), &bytes))
+        {
+            tracing::warn!(%error, "cannot complete the undo journal, so a plan after an undo may \
+                                    report drift; check that the data directory is writable");
+        }
     }
 
     /// Updates the record with the finished states of a real run (not a dry run).
@@ -251,7 +268,32 @@ impl Resource {
     }
 }
 
+/// Gives the `resources` that an undo has restored the records that they had before the run whose
+/// undo journal is in `journal_dir`. The next plan then shows that run's changes as intended, and
+/// still finds drift. The plan with `done_key` no longer counts as completely applied.
+pub(in crate::run) fn restore_applied(
+    data_dir: &Path,
+    journal_dir: &Path,
+    resources: impl Iterator<Item = Digest>,
+    done_key: Option<Digest>,
+) {
+    // Without this file, the run has ended before it could change the record.
+    let bytes = std::fs::read(journal_dir.join(FILE)).unwrap_or_default();
+    let former: FormerResources = Decoder::RECORD.msgpack(&bytes).unwrap_or_default();
+
+    AppliedRecord::update(data_dir, |applied| {
+        for digest in resources {
+            match former.get(&digest) {
+                Some(Some(resource)) => drop(applied.resources.insert(digest, resource.clone())),
+                Some(None) => drop(applied.resources.remove(&digest)),
+                None => {}
+            }
+        }
+        applied.jobs.retain(|subject, _| Some(*subject) != done_key);
+    });
+}
+
 /// Returns the digest that identifies the resource that `state` manages.
-fn resource_of(key: &DigestKey, state: &State) -> Digest {
+pub(in crate::run) fn resource_of(key: &DigestKey, state: &State) -> Digest {
     key.digest_bytes(format!("{} {}", state.module, state.name))
 }

@@ -33,7 +33,7 @@ pub(super) struct PlanStateHash {
 
 /// The decisions on which states may make changes while a plan is applied.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(super) struct Guard {
+pub(super) struct PlanGuard {
     /// The verdict for each state, by tag. `Ok` holds the state's observations from the start of
     /// the run. `Err` holds the reason why the state must not change anything.
     verdicts: BTreeMap<String, Result<StateObservation, String>>,
@@ -57,7 +57,7 @@ impl fmt::Display for PlanStateHash {
     }
 }
 
-impl Guard {
+impl PlanGuard {
     /// Builds a guard by comparing the `planned` hashes with `dry_run`, a dry run that `observer`
     /// has just recorded. `run` is the digest of the set of states, which is the same in both.
     pub(super) fn new(

@@ -27,7 +27,7 @@ pub(super) struct Inputs(BTreeSet<Digest>);
 /// A wrapper around a file tree that records the data that state functions read from it.
 pub(in crate::run) struct RecordingTree {
     tree: Rc<dyn Tree>,
-    pub(super) key: DigestKey,
+    pub(in crate::run) key: DigestKey,
     /// Whether the tree's files are named by their content hash, as files cached from the masters
     /// are.
     is_cached: bool,

@@ -5,7 +5,7 @@
 //! - `state.plan` checks all states. It returns each result with a hash, and with the cause of the
 //!   change (such as drift), which it derives from the record of earlier runs.
 //! - `state.apply_plan` fetches the plan's hashes from a master and repeats the dry run to build a
-//!   [`Guard`]. It then checks each state once more, and either applies or refuses it.
+//!   [`PlanGuard`]. It then checks each state once more, and either applies or refuses it.
 //! - Every real run updates the record of what was applied, and is refused if it would take the
 //!   host back to an older revision.
 //!
@@ -21,6 +21,7 @@ mod inputs;
 mod leftovers;
 mod removals;
 
+pub(super) use applied::{resource_of, restore_applied};
 pub(super) use digest::Digest;
 pub(super) use inputs::RecordingTree;
 
@@ -30,7 +31,7 @@ use super::reboot::{LoadedRun, Reboots};
 use super::rendering::ReadyStates;
 use applied::{AppliedRecord, OrderedJob};
 use digest::DigestKey;
-use guard::{Guard, PlanStateHash};
+use guard::{PlanGuard, PlanStateHash};
 use inputs::Inputs;
 use removals::Removals;
 use saltern_modules::{FunctionError, FunctionOutput, Invocation};
@@ -41,6 +42,7 @@ use saltern_wire::plan::{
     already_applied, deployment_scope,
 };
 use saltern_wire::session::{Call, CallResponse};
+use saltern_wire::undo::IRREVERSIBLE_KEY;
 use saltern_wire::{JobId, StateResult};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -60,7 +62,7 @@ pub(super) struct Observer<'a> {
     /// The observations of each state's latest call, by state tag.
     states: BTreeMap<String, StateObservation>,
     /// The plan to enforce, if the run applies one.
-    guard: Option<Guard>,
+    guard: Option<PlanGuard>,
     /// The paths that earlier states would remove, if the run makes a plan.
     removals: Option<Removals>,
 }
@@ -72,7 +74,7 @@ pub(super) struct Observations(BTreeMap<String, StateObservation>);
 #[derive(Serialize, Deserialize)]
 pub(super) struct SavedObserver {
     states: BTreeMap<String, StateObservation>,
-    guard: Option<Guard>,
+    guard: Option<PlanGuard>,
 }
 
 /// The observations from the latest call of one state's function.
@@ -95,6 +97,9 @@ impl Applying<'_> {
     pub(super) fn run(&mut self, states: ReadyStates) -> Result<FunctionOutput, String> {
         let (low, rendered) = states.into_parts();
         self.rendered = rendered;
+        if self.mode.is_real() {
+            self.begin_recording(&low)?;
+        }
         match self.options.verb {
             "plan" => self.plan(low),
             "dismiss_leftovers" => {
@@ -145,6 +150,11 @@ impl Applying<'_> {
             if self.engine.cannot_succeed(finished, follows_change) {
                 entry[FAULTY_KEY] = true.into();
             }
+            if (would_change(&finished.report) || finished.report.may_run)
+                && let Some(reason) = self.engine.irreversible_reason(finished)
+            {
+                entry[IRREVERSIBLE_KEY] = reason.into();
+            }
             follows_change |= finished.report.result.is_none();
 
             if let Some(cause) = applied.cause(
@@ -191,8 +201,8 @@ impl Applying<'_> {
         };
 
         // A plan is applied at most once. Look for an earlier job that finished or began it.
-        let [begun_key, done_key] = ["begun", "done"]
-            .map(|step| self.engine.digest_key().digest_bytes(format!("{step} {}", id.jid)));
+        let begun_key = self.engine.digest_key().digest_bytes(format!("begun {}", id.jid));
+        let done_key = self.engine.done_key(id);
         let applied = AppliedRecord::load(&self.engine.data_dir);
         if let Some(OrderedJob { jid: earlier, .. }) = applied.job(done_key) {
             return Ok(already_applied(id, earlier).into());
@@ -236,7 +246,7 @@ impl Applying<'_> {
             // The plan stays usable, because nothing of it has been applied.
             return Err(reason);
         }
-        let guard = Guard::new(&planned, run_digest, &observer, dry_run.finished());
+        let guard = PlanGuard::new(&planned, run_digest, &observer, dry_run.finished());
 
         // Record the start before the first change, so that a crash cannot lead to a second
         // attempt.
@@ -259,7 +269,7 @@ impl Applying<'_> {
             && returned.retcode == 0
             && !self.engine.host.is_stopped()
         {
-            let done_key = self.engine.digest_key().digest_bytes(format!("done {}", id.jid));
+            let done_key = self.engine.done_key(id);
             AppliedRecord::update(&self.engine.data_dir, |applied| {
                 applied.record_job(done_key, self.engine.ordered(jid))
             });
@@ -310,7 +320,7 @@ impl Applying<'_> {
         &mut self,
         low: Low,
         loaded: Option<LoadedRun>,
-        guard: Option<Guard>,
+        guard: Option<PlanGuard>,
     ) -> FunctionOutput {
         // A run that continues after a reboot was recorded before its first state.
         if loaded.is_none() {
@@ -322,12 +332,18 @@ impl Applying<'_> {
         let mut observer = Observer::new(self.engine, guard);
         let (returned, run) = self.apply(low, loaded, test, &mut observer);
         self.finish_cluster_run(&run);
-        if self.mode.is_real() {
+        if self.options.undoes.is_some() {
+            self.finish_undo(&run);
+        } else if self.mode.is_real() {
             let states = run
                 .finished()
                 .iter()
                 .map(|finished| (finished, observer.observation_of(&finished.state)));
+            let journaled = self.engine.recording().and_then(|run| run.journaled_resources());
             AppliedRecord::update(&self.engine.data_dir, |applied| {
+                if let Some((journal_dir, resources)) = &journaled {
+                    applied.save_for_undo(journal_dir, resources);
+                }
                 applied.record_run(self.engine.digest_key(), &self.engine.host, states);
                 let was_called = |state: &State| observer.states.contains_key(&state.tag());
                 self.record_managed(&mut applied.managed, &run, was_called);
@@ -343,6 +359,11 @@ impl Engine {
         self.digest_key().digest_value(&low.states().map(|state| state.tag()).collect())
     }
 
+    /// Returns the key under which the record of applied states notes that the plan `id` is done.
+    pub(super) fn done_key(&self, id: PlanId) -> Digest {
+        self.digest_key().digest_bytes(format!("done {}", id.jid))
+    }
+
     /// Returns the place of `jid`, the id of the job that this engine runs, in the order of jobs.
     fn ordered(&self, jid: JobId) -> OrderedJob {
         OrderedJob { generation: self.run_context.location.generation, jid }
@@ -355,7 +376,7 @@ impl Engine {
 }
 
 impl<'a> Observer<'a> {
-    fn new(engine: &'a Engine, guard: Option<Guard>) -> Self {
+    fn new(engine: &'a Engine, guard: Option<PlanGuard>) -> Self {
         Self { engine, states: BTreeMap::new(), guard, removals: None }
     }
 
@@ -390,7 +411,7 @@ impl<'a> Observer<'a> {
     }
 
     /// Returns whether the run is restricted to the changes of a plan.
-    pub(super) fn is_guarded(&self) -> bool {
+    pub(super) fn enforces_plan(&self) -> bool {
         self.guard.is_some()
     }
 
@@ -402,7 +423,7 @@ impl<'a> Observer<'a> {
         call: StateCall,
         reboots: &Reboots,
     ) -> Result<StateResult, FunctionError> {
-        if self.is_guarded() {
+        if self.enforces_plan() {
             let check_result = self.observe(StateCall { test: true, ..call.clone() }, reboots)?;
             let observation = self.observation_of(&call.state);
             if let Some(report) = self

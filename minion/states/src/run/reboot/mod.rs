@@ -48,7 +48,7 @@ use std::time::Duration;
 const SEAL_CONTEXT: &str = "state run";
 
 /// The file in which Linux gives a random id that changes with every boot, relative to the root.
-const BOOT_ID_FILE: &str = "proc/sys/kernel/random/boot_id";
+pub(super) const BOOT_ID_FILE: &str = "proc/sys/kernel/random/boot_id";
 
 /// The maximum number of reboots in one run. It stops a `retry` that never succeeds.
 const REBOOTS_MAX: u32 = 10;
@@ -198,6 +198,7 @@ impl Applying<'_> {
         // The reboot is the state's change, so the reactions to it are recorded first.
         let promise = engine.promise(state, &run.reactors_of(state));
         let attempt = engine.with_promises(std::slice::from_ref(&promise), || {
+            engine.checkpoint().map_err(failed)?;
             self.save_run(jid, timeout, run, observer, started_at)?;
             engine.shut_down(jid)
         });

@@ -16,7 +16,7 @@ use std::time::Duration;
 /// A reboot that a job has requested, and after which its run has not continued yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PendingReboot {
-    pub(super) jid: JobId,
+    pub(in crate::run) jid: JobId,
     /// The file in which the kernel gives the id of the current boot.
     pub(super) boot_id_file: PathBuf,
     /// The id of the boot in which the reboot was requested.
@@ -78,7 +78,7 @@ impl PendingReboot {
         std::fs::read_to_string(&self.boot_id_file).is_ok_and(|current| current != self.boot_id)
     }
 
-    pub(super) fn is_overdue(&self, now_micros: u64) -> bool {
+    pub(in crate::run) fn is_overdue(&self, now_micros: u64) -> bool {
         now_micros >= self.deadline_micros
     }
 

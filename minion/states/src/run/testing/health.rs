@@ -65,8 +65,9 @@ impl Engine {
     /// returns the results of the last round. Without checks, it still waits, so that a change that
     /// soon cuts the host off keeps this result from arriving.
     ///
-    /// Fails if the checks cannot be loaded, or if the job is killed.
+    /// Fails if the checks cannot be loaded, if the job is killed, or if the host is cut off.
     fn check_for(&self, args: &Args, period: Duration) -> Result<CheckResults, FunctionError> {
+        self.recording().map_or(Ok(()), |run| run.verdict()).map_err(FunctionError::Failed)?;
         let checks = self.load_checks(&self.rendered_sls(args)?, args)?;
         let clock = &self.host.context.clock;
         let mut first_passed = None;
@@ -80,6 +81,9 @@ impl Engine {
 
             // Sleeping inside `change` makes the next round read the host again.
             self.host.change(|| self.host.sleep(remaining.min(ROUND_PAUSE)))?;
+            if let Some(reason) = self.recording().and_then(|run| run.reason_to_stop(&self.host)) {
+                return Err(FunctionError::Failed(reason));
+            }
         }
     }
 }

@@ -113,6 +113,10 @@ impl Planned {
             .objectives
             .minion_gap_p99_ms
             .map(|ms| format!(", minion gap p99 ≤ {}", human_millis(ms)));
+        let undo_time = scenario
+            .objectives
+            .undone_ms
+            .map(|ms| format!(", time to undo ≤ {}", human_millis(ms)));
 
         let gap = human_millis(scenario.objectives.write_gap_ms);
         let lost = scenario.objectives.lost;
@@ -120,8 +124,9 @@ impl Planned {
         add_line(
             "objectives",
             format!(
-                "write gap ≤ {gap}{}, lost ≤ {lost}, duplicated ≤ {duplicated}",
-                minion_gap.unwrap_or_default()
+                "write gap ≤ {gap}{}, lost ≤ {lost}, duplicated ≤ {duplicated}{}",
+                minion_gap.unwrap_or_default(),
+                undo_time.unwrap_or_default()
             ),
         );
 

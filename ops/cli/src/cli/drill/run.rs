@@ -14,11 +14,12 @@ use saltern_api_types::query::ForecastQuery;
 use saltern_api_types::{ClusterStatus, Forecast, Presence};
 use saltern_drill::clients::{Discovery, MasterClients, REQUEST_TIMEOUT, with_request_timeout};
 use saltern_drill::judge::judge;
+use saltern_drill::lock_out;
 use saltern_drill::note::Note;
 use saltern_drill::plan::{ClusterFacts, Plan, VoterFloor, plan};
 use saltern_drill::report::{self, Report, SCHEMA};
 use saltern_drill::runner::{DrillOutcome, DrillRunner};
-use saltern_drill::scenario::Scenario;
+use saltern_drill::scenario::{ActionKind, Scenario};
 use saltern_system::clock::SystemClock;
 use saltern_system::stdio;
 use saltern_wire::cast;
@@ -46,7 +47,7 @@ pub struct RunArguments {
     /// minions]
     #[arg(long, value_name = "MINION,…", value_delimiter = ',')]
     pub canaries: Vec<String>,
-    /// The minion whose key is revoked, in a scenario that revokes a key
+    /// The minion to use in a scenario that revokes a key or locks a host out
     #[arg(long, value_name = "MINION")]
     pub sacrifice: Option<String>,
     /// The seed for choosing the minions that run test jobs, to make the choice repeatable
@@ -160,15 +161,21 @@ async fn prepare(
         .map(|minion| minion.id.to_string())
         .collect();
 
-    facts.revocable_minion = arguments
+    facts.sacrificed_minion = arguments
         .sacrifice
         .clone()
         .filter(|name| minions.minions.iter().any(|minion| minion.id.as_str() == name));
-    if let (Some(name), None) = (&arguments.sacrifice, &facts.revocable_minion) {
+    if let (Some(name), None) = (&arguments.sacrifice, &facts.sacrificed_minion) {
         return Err(CliError::Usage(format!(
             "invalid --sacrifice: {name} is not an accepted minion; choose one from `saltern \
              minion list`"
         )));
+    }
+
+    if let Some(minion) = &facts.sacrificed_minion
+        && scenario.actions.iter().any(|action| action.kind == ActionKind::LockOut)
+    {
+        facts.lock_out_refusal = lock_out::refusal(&clients, minion).await;
     }
 
     // The canaries run the test jobs. The floor is the minimum of voters that must stay available.
@@ -296,7 +303,7 @@ fn confirm_cluster_id(
 /// Runs a prepared drill (a fault injection test), judges its outcome, and stores and prints the
 /// report. Returns the exit code of the verdict.
 ///
-/// `sacrifice` is the minion whose key the scenario may revoke, and `reports` is the local
+/// `sacrifice` is the minion that the scenario may revoke or lock out, and `reports` is the local
 /// directory for reports.
 async fn run_drill(
     prepared: PreparedDrill,
@@ -315,7 +322,7 @@ async fn run_drill(
         plan: prepared.plan.clone(),
         floor: prepared.floor.clone(),
         canaries: prepared.canaries.clone(),
-        revocable_minion: sacrifice,
+        sacrificed_minion: sacrifice,
         minions: prepared.status.minions_connected,
         first_value: wall_us,
         clock: Arc::clone(clock),

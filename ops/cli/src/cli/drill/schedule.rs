@@ -23,7 +23,7 @@ pub struct ScheduleArguments {
     /// local master]
     #[arg(long, value_name = "URL,…")]
     pub servers: Option<String>,
-    /// The minion whose key is revoked, in a scenario that revokes a key
+    /// The minion to use in a scenario that revokes a key or locks a host out
     #[arg(long, value_name = "MINION")]
     pub sacrifice: Option<String>,
     /// The user that runs the drill

@@ -154,6 +154,7 @@ fn problems(minion: &MinionView) -> Vec<String> {
         minion.cloned.map(|_| CLONED.to_owned()),
         minion.storage_error.clone(),
         minion.low_disk.clone(),
+        minion.undone.map(|undo| undo.to_string()),
         minion.drift.map(|drift| format!("{} drifted", plural(drift.states, "state"))),
         minion.problems.text(),
         minion.fanout_error.as_ref().map(|error| format!("publish port unreachable ({error})")),

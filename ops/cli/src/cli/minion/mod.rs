@@ -235,6 +235,9 @@ impl MinionOutput {
                 map.insert(name.into(), describe_run(run).into());
             }
         }
+        if let Some(undo) = self.0.undone {
+            map.insert("undone".into(), format!("{undo} at {}", undo.time.to_the_second()).into());
+        }
         if let Some(drift) = self.0.drift {
             let states = plural(drift.states, "state");
             let text = format!("{states} at {}, plan {}", drift.checked.to_the_second(), drift.jid);

@@ -113,7 +113,8 @@ pub(super) struct RolloutOptions {
     /// Wait this long after each wave, before all changed minions are checked again [default: 0s]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     soak: Option<Duration>,
-    /// Count a changed minion as failed when it has been offline for this long [default: 2m]
+    /// Count a changed minion as failed when it has been offline for this long, plus the period of
+    /// --confirm-within [default: 2m]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     offline_limit: Option<Duration>,
     /// Request this URL after each wave, and stop unless the status is 2xx
@@ -179,6 +180,8 @@ impl RolloutOptions {
             window: self.window.clone().map(AutomationId),
             back_to: self.back_to.clone(),
             no_rollback: self.no_rollback,
+            confirm_within_ms: default.confirm_within_ms,
+            undo_on_failure: default.undo_on_failure,
         }
     }
 }

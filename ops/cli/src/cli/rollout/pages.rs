@@ -58,6 +58,7 @@ pub(super) fn describe_preview(preview: &RolloutPreview) -> String {
     }
 
     text += &(sanitize(&preview.stop_text()) + "\n");
+    text += &(preview.guard_text() + "\n");
     for step in &preview.back_to {
         text += &(rollback_text(step) + "\n");
     }
@@ -336,6 +337,8 @@ fn options_text(view: &RolloutView) -> String {
         Some(format!("batch {}", view.concurrency)),
         duration("offline limit", view.timeout_ms),
         duration("time limit", view.time_limit_ms),
+        duration("confirm within", view.confirm_within_ms).or_else(|| Some("unguarded".to_owned())),
+        view.undo_on_failure.then(|| "undo on failure".to_owned()),
         duration("healthy for", view.healthy_for_ms),
         duration("soak", view.soak_ms),
         view.check_site.as_ref().map(|site| format!("check at {site}")),

@@ -327,6 +327,8 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         let is_covered = name.starts_with("machine-")
             || name == "cluster-confirm-clock.json"
             || name == "job-give-up.json"
+            // This schema equals that of `apply`.
+            || name == "undo.json"
             || commands.iter().any(|(command, _)| name.split('.').next() == Some(command));
         anyhow::ensure!(is_covered, "no command's output was validated against {name}");
     }

@@ -119,6 +119,7 @@ fn every_argument_that_is_run_is_checked() {
         ),
         ("a: {cmd.script: [source: 'salt://a', args: '{{ x }}']}", "a b", "adds a word"),
         ("a: {cmd.script: [source: 'https://{{ x }}/a']}", "evil", "chooses a program"),
+        ("a: {cmd.run: [undo: 'rm {{ x }}']}", "a;id", "adds a command"),
         ("a: {cmd.run: [shell: {{ x }}]}", "/tmp/a", "chooses a program"),
         ("a: {cmd.run: [env: [LD_PRELOAD: {{ x }}]]}", "/tmp/a", "chooses a program"),
         ("a: {cmd.run: [env: {{ x }}]}", "{A: b}", "chooses a program"),

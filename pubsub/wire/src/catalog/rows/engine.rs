@@ -257,7 +257,7 @@ pub(super) const ROWS: &[Entry] = &[
              failhard: any=None @flag, concurrent=False @flag, mock=False @flag, \
              terse=False @flag, whitelist: any=None @path, sync_mods: any=None @word, \
              timeout: any=None @word, time_limit: any=None @word, state_events: any=None @flag, \
-             strict=False @flag"
+             strict=False @flag, confirm_within: any=None @number, undo_on_failure=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -282,7 +282,8 @@ pub(super) const ROWS: &[Entry] = &[
             "plan @text, mods: any=None @path, exclude: any=None @data, saltenv=None @path, \
              pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
              time_limit: any=None @word, leftovers=False @flag, at=None @text, staged=None @text, \
-             strict=False @flag"
+             strict=False @flag, undo=None, confirm_within: any=None @number, \
+             undo_on_failure=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions, Flag::SyncsGrains, Flag::ReturnsStates],
@@ -310,7 +311,8 @@ pub(super) const ROWS: &[Entry] = &[
         parameters: parameters!(
             "mods: any=None @path, exclude: any=None @data, saltenv=None @path, \
              pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
-             time_limit: any=None @word, strict=False @flag"
+             time_limit: any=None @word, strict=False @flag, confirm_within: any=None @number, \
+             undo_on_failure=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions, Flag::SyncsGrains, Flag::ReturnsStates],
@@ -343,7 +345,8 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.high",
         parameters: parameters!(
             "data: any, test: any=None, queue=False, saltenv=None, pillarenv=None, \
-             pillar: any=None, time_limit: any=None, concurrent=False"
+             pillar: any=None, time_limit: any=None, concurrent=False, confirm_within: any=None, \
+             undo_on_failure=False"
         ),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions, Flag::SyncsGrains, Flag::ReturnsStates],
@@ -355,7 +358,8 @@ pub(super) const ROWS: &[Entry] = &[
              exclude: any=None @data, saltenv=None @path, pillarenv=None @path, pillar: any=None, \
              failhard: any=None @flag, concurrent=False @flag, mock=False @flag, \
              terse=False @flag, whitelist: any=None @path, timeout: any=None @word, \
-             time_limit: any=None @word, strict=False @flag"
+             time_limit: any=None @word, strict=False @flag, confirm_within: any=None @number, \
+             undo_on_failure=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -386,6 +390,12 @@ pub(super) const ROWS: &[Entry] = &[
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::ForLimitedCallers],
     },
+    Entry {
+        name: "state.list_undoable",
+        parameters: &[],
+        runner: Runner::Engine,
+        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::ForLimitedCallers],
+    },
     // `state.low` returns the result of one state, not a mapping of results.
     Entry {
         name: "state.low",
@@ -399,7 +409,7 @@ pub(super) const ROWS: &[Entry] = &[
             "mods: any=None @path, exclude: any=None @data, saltenv=None @path, \
              pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
              time_limit: any=None @word, leftovers=False @flag, at=None @text, staged=None @text, \
-             strict=False @flag"
+             strict=False @flag, undo=None"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -497,7 +507,7 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.single",
         parameters: parameters!(
             "fun, name, test: any=None, queue=False, saltenv=None, pillarenv=None, \
-             pillar: any=None, **kwargs"
+             pillar: any=None, confirm_within: any=None, undo_on_failure=False, **kwargs"
         ),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions, Flag::SyncsGrains, Flag::ReturnsStates],
@@ -509,7 +519,8 @@ pub(super) const ROWS: &[Entry] = &[
              sync_mods: any=None @word, state_events: any=None @flag, saltenv=None @path, \
              pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
              concurrent=False @flag, mock=False @flag, terse=False @flag, timeout: any=None @word, \
-             time_limit: any=None @word, strict=False @flag"
+             time_limit: any=None @word, strict=False @flag, confirm_within: any=None @number, \
+             undo_on_failure=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -534,7 +545,8 @@ pub(super) const ROWS: &[Entry] = &[
             "id_ @text, mods: any @path, test: any=None @flag, queue=False @number, \
              state_events: any=None @flag, exclude: any=None @data, saltenv=None @path, \
              pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
-             concurrent=False @flag, time_limit: any=None @word, strict=False @flag"
+             concurrent=False @flag, time_limit: any=None @word, strict=False @flag, \
+             confirm_within: any=None @number, undo_on_failure=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -548,7 +560,7 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.template",
         parameters: parameters!(
             "tem, queue=False, test: any=None, saltenv=None, pillarenv=None, pillar: any=None, \
-             time_limit: any=None"
+             time_limit: any=None, confirm_within: any=None, undo_on_failure=False"
         ),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions, Flag::SyncsGrains, Flag::ReturnsStates],
@@ -557,7 +569,7 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.template_str",
         parameters: parameters!(
             "tem, queue=False, test: any=None, saltenv=None, pillarenv=None, pillar: any=None, \
-             time_limit: any=None"
+             time_limit: any=None, confirm_within: any=None, undo_on_failure=False"
         ),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions, Flag::SyncsGrains, Flag::ReturnsStates],
@@ -584,7 +596,8 @@ pub(super) const ROWS: &[Entry] = &[
         parameters: parameters!(
             "topfn @path, test: any=None @flag, queue=False @number, exclude: any=None @data, \
              saltenv=None @path, pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
-             concurrent=False @flag, time_limit: any=None @word, strict=False @flag"
+             concurrent=False @flag, time_limit: any=None @word, strict=False @flag, \
+             confirm_within: any=None @number, undo_on_failure=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -593,5 +606,15 @@ pub(super) const ROWS: &[Entry] = &[
             Flag::SyncsGrains,
             Flag::ReturnsStates,
         ],
+    },
+    // An undo can bring back a removed SSH key, so no parameter is declared for limited callers.
+    Entry {
+        name: "state.undo",
+        parameters: parameters!(
+            "jid, test: any=None, queue=False, time_limit: any=None, confirm_within: any=None, \
+             undo_on_failure=False"
+        ),
+        runner: Runner::Engine,
+        flags: &[Flag::NeedsRevisions, Flag::SyncsGrains, Flag::ReturnsStates],
     },
 ];

@@ -26,7 +26,9 @@ mod step;
 
 pub(in crate::machine) use budget::{admit, ignores_window};
 pub(crate) use budget::{awaited, frozen, is_dropped};
-pub(in crate::machine) use stages::{lose_given_up, lose_unreachable, record_last_results, review};
+pub(in crate::machine) use stages::{
+    lose_given_up, lose_unreachable, record_last_results, record_undone, review,
+};
 pub(super) use step::step;
 
 use super::{window, workflow};

@@ -86,6 +86,19 @@ pub(in crate::machine) fn record_last_results(
     Ok(())
 }
 
+/// Records that the minion `ordinal` has undone its run of the job `jid`, if that applies the plan
+/// of a rollout. The job may have closed, because a minion that was cut off can return late.
+pub(in crate::machine) fn record_undone(tx: &mut Transaction<'_>, jid: JobId, ordinal: Ordinal) {
+    let has_job = |rollout: &&Rollout| {
+        rollout.jobs.iter().any(|job| job.jid == jid && job.purpose == JobPurpose::Apply)
+    };
+    let owner = tx.index.automations.rollouts.values().find(has_job).cloned();
+    let Some(mut rollout) = owner else { return };
+
+    rollout.undone.insert(ordinal.0);
+    store(tx, rollout);
+}
+
 /// Counts a minion as lost if it may be running a rollout's current job `jid`, and will never
 /// return because its key or its journal is gone. Returns whether the job belongs to a rollout.
 pub(in crate::machine) fn lose_unreachable(
@@ -351,7 +364,8 @@ fn finish_step(tx: &mut Transaction<'_>, rollout: &mut Rollout) -> Result<(), St
         return Ok(());
     }
 
-    if rollout.changed().is_subset(&rollout.rolled_back()) {
+    let taken_back = rollout.rolled_back() | rollout.undone_without_steps();
+    if rollout.changed().is_subset(&taken_back) {
         end(tx, rollout, RolloutStatus::RolledBack)
     } else {
         end(tx, rollout, RolloutStatus::RollbackFailed)

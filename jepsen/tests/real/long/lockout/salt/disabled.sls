@@ -1,0 +1,1 @@
+saltern-minion: service.disabled

@@ -1,0 +1,2 @@
+{% from 'macros.jinja' import firewall %}
+{{ firewall('output', 'ct state new drop') }}

@@ -1,0 +1,2 @@
+policy:
+  iptables.set_policy: [table: filter, chain: INPUT, policy: DROP]

@@ -1,0 +1,2 @@
+delete-route:
+  cmd.run: [name: ip route delete default]

@@ -1,0 +1,2 @@
+{% from 'macros.jinja' import address %}
+{{ address('10.99.1.10/24') }}

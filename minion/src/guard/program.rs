@@ -1,0 +1,55 @@
+//! Keeps a run from taking away the program that has to undo it.
+//!
+//! Neither function costs a copy in advance. A guard that is running is itself a working program,
+//! and one that starts later runs from a second name of the installed file.
+
+use saltern_states::upgrade::OWN_PROGRAM;
+use saltern_system::atomic_file::{AtomicFile, ReplaceError};
+use saltern_wire::JobId;
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+/// Returns the path at which [`add_spare`] keeps `program` for the run `jid`. It is beside that
+/// file, so it is on the same file system, from which systemd may start programs.
+pub(super) fn spare_path(program: &Path, jid: JobId) -> PathBuf {
+    sibling(&program.canonicalize().unwrap_or_else(|_| program.into()), &jid.to_string())
+}
+
+/// Gives `program` the second name `spare`, and returns the path from which to start guards. That
+/// is the file itself if its directory is read-only, in which case no run can remove it either.
+pub(super) fn add_spare(program: &Path, spare: &Path) -> PathBuf {
+    let file = program.canonicalize().unwrap_or_else(|_| program.into());
+    drop(fs::remove_file(spare));
+
+    let linked = fs::hard_link(&file, spare);
+    match linked.and_then(|()| File::open(spare.with_file_name(""))?.sync_all()) {
+        Ok(()) => spare.into(),
+        Err(_) => file,
+    }
+}
+
+/// Installs the program of this process as `program`. Returns the path that the replaced file has
+/// now, if there was one.
+pub(super) fn reinstall(program: &Path) -> io::Result<Option<PathBuf>> {
+    let mut file =
+        AtomicFile::named(&sibling(program, "new"), 0o700).map_err(ReplaceError::with_path)?;
+    io::copy(&mut File::open(OWN_PROGRAM)?, file.file())?;
+    file.file().set_permissions(Permissions::from_mode(0o755))?;
+
+    let replaced = program.symlink_metadata().is_ok().then(|| sibling(program, "replaced"));
+    if let Some(replaced) = &replaced {
+        drop(fs::remove_file(replaced));
+        fs::hard_link(program, replaced)?;
+    }
+
+    file.commit(program).map_err(ReplaceError::with_path)?;
+    Ok(replaced)
+}
+
+/// Returns the path of a hidden file beside `program`.
+fn sibling(program: &Path, suffix: &str) -> PathBuf {
+    let name = program.file_name().unwrap_or_default();
+    program.with_file_name(format!(".{}.{suffix}", name.display()))
+}

@@ -1,0 +1,131 @@
+//! Turns the journal of a finished run into states, one for each step of its undo.
+//!
+//! An operator's undo is therefore a run like any other. It can be planned, obeys freezes, has a
+//! guard, and writes a journal of its own. These states exist only here, so no SLS can call them.
+
+use super::guard::record_undo;
+use crate::run::apply::Applying;
+use crate::run::engine::{Engine, failed};
+use crate::undo::journal::{Journal, Record};
+use crate::undo::perform::OperatorUndo;
+use crate::undo::steps::Step;
+use saltern_modules::undo::UndoPhase;
+use saltern_modules::{FunctionError, FunctionResult};
+use saltern_sls::compile::{Low, State};
+use saltern_sls::data::to_json;
+use saltern_sls::run::{Run, StateCall};
+use saltern_wire::state_run::REFUSED_PREFIX;
+use saltern_wire::undo::{NOT_UNDONE_FUNCTION, STEP_MODULE};
+use saltern_wire::{JobId, LogicalTime, Map, StateResult, Value};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+/// The word for the newest run in the undo journal.
+const LAST: &str = "last";
+
+/// The argument that holds the index of a state's step.
+const STEP_ARGUMENT: &str = "step";
+
+impl Engine {
+    /// Implements `state.list_undoable`.
+    pub(in crate::run) fn list_undoable(&self) -> FunctionResult {
+        let mut runs = Vec::new();
+        for (jid, journal) in Journal::load_all(&self.data_dir) {
+            let states = Vec::from_iter(journal.changed_states().map(|state| &state.info.id));
+            let time = LogicalTime::from_unix_micros(journal.run.started_micros).to_the_second();
+            let undone = journal.undone_by.is_some();
+            if !states.is_empty() {
+                runs.push(json!({"jid": jid, "time": time, "states": states, "undone": undone}));
+            }
+        }
+        Ok(json!({"runs": runs}).into())
+    }
+
+    /// Returns the states that undo the newest of `runs`, which lists jids or is `last`.
+    ///
+    /// Fails with a message for the user if the undo journal has none of them.
+    pub(in crate::run) fn states_of_undo(&self, runs: &str) -> Result<Low, String> {
+        let is_wanted =
+            |jid: JobId| runs == LAST || runs.split(',').any(|run| run.trim() == jid.to_string());
+        let undo = OperatorUndo::find(&self.host, &self.data_dir, is_wanted).ok_or_else(|| {
+            format!(
+                "{REFUSED_PREFIX}this host's undo journal has no run {runs}, which has changed \
+                 nothing here or has expired; see state.list_undoable"
+            )
+        })?;
+
+        let mut counts = BTreeMap::new();
+        let mut states = Vec::new();
+        for (index, step) in undo.steps.iter().enumerate() {
+            let function = match undo.journal.phase_of(step) {
+                Some(UndoPhase::Stop) => "stop",
+                Some(UndoPhase::Restore) => "restore",
+                Some(UndoPhase::Repeat) => "repeat",
+                None => {
+                    self.run_context.notes.warn(undo.perform(&self.host, step, None).comment);
+                    NOT_UNDONE_FUNCTION
+                }
+            };
+
+            // Each result needs a tag of its own.
+            let id = &undo.journal.states[step.state].info.id;
+            let mut name = undo.journal.subject_of(step);
+            let count = counts.entry((id, name.clone(), function)).or_insert(0);
+            *count += 1;
+            if *count > 1 {
+                name = format!("{name} ({count})");
+            }
+
+            let arguments = Map::from_iter([
+                (STEP_ARGUMENT.into(), index.into()),
+                ("show_changes".into(), Value::Bool(!undo.is_hidden(step))),
+            ]);
+            states.push(State::new(STEP_MODULE, function, id, &name, &arguments));
+        }
+
+        self.undoing.replace(Some(Rc::new(undo)));
+        Ok(Low::in_sequence(states))
+    }
+
+    /// Performs or predicts the step of `undo` that `call` stands for.
+    pub(in crate::run) fn call_step(
+        &self,
+        undo: &OperatorUndo,
+        call: &StateCall,
+    ) -> Result<StateResult, FunctionError> {
+        let step = step_of(undo, &call.state)
+            .ok_or_else(|| failed("this state is not a step of the undo; this is a bug"))?;
+        let by = self.recording().filter(|_| !call.test).map(|recording| recording.jid);
+        Ok(undo.perform(&self.host, step, by))
+    }
+}
+
+impl Applying<'_> {
+    /// Records what the real `run` has undone, if it is an operator's undo.
+    pub(in crate::run) fn finish_undo(&self, run: &Run) {
+        let engine = self.engine;
+        let (Some(undo), Some(recording)) = (engine.undoing.take(), engine.recording()) else {
+            return;
+        };
+        if !run.finished().iter().any(|finished| finished.report.has_changes()) {
+            return;
+        }
+
+        let staying = run.finished().iter().filter(|finished| {
+            finished.report.is_failure() || finished.state.function == NOT_UNDONE_FUNCTION
+        });
+        let staying: BTreeSet<usize> =
+            staying.filter_map(|finished| Some(step_of(&undo, &finished.state)?.state)).collect();
+
+        let is_undone = |state| !staying.contains(&state);
+        record_undo(&engine.data_dir, undo.jid, &undo.journal, None, is_undone);
+        undo.note(Record::Undone { by: recording.jid });
+        engine.forget_good_runs(&undo.journal.changed_sls());
+    }
+}
+
+fn step_of<'a>(undo: &'a OperatorUndo, state: &State) -> Option<&'a Step> {
+    let index = to_json(state.chunk.get(STEP_ARGUMENT)?).as_u64()?;
+    undo.steps.get(usize::try_from(index).ok()?)
+}

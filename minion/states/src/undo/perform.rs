@@ -1,0 +1,510 @@
+//! Performs the steps of an undo on the host.
+//!
+//! **Invariants.** Each step can be repeated. A step removes only an empty directory, writes
+//! nothing through a link that has taken the place of a directory, and replaces a file only after
+//! it has been copied. An automatic undo makes that copy here. An operator's undo is a run, and its
+//! own journal has the copy.
+
+use super::journal::{ChangedPath, Journal, RecordedCall};
+use super::log::{Backup, Record};
+use super::retention::size_of_tree;
+use super::snapshot::{COPY_BYTES_MAX, Kind, Snapshot};
+use super::steps::{Action, Step};
+use super::writer::{TOO_LARGE, Writer, has_secret};
+use super::{StepOutcome, create_private_dir, run_dir};
+use crate::secrets::KnownSecrets;
+use rustix::fs::OFlags;
+use saltern_modules::paths::ResolvedPath;
+use saltern_modules::undo::{CallKind, Reversal, UndoPhase, unified_diff};
+use saltern_modules::{FunctionError, Host, HostMut, Invocation, find_state};
+use saltern_system::disk::SystemDisk;
+use saltern_wire::io::Disk;
+use saltern_wire::{JobId, Map, StateResult, fault_point};
+use serde_json::json;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::Duration;
+
+/// The directory, in that of a run, for the files that its automatic undo has replaced.
+const REPLACED_DIR: &str = "replaced";
+
+/// The time after which an automatic undo gives up on one call. A command that waits for the lost
+/// network must not keep the next step from bringing it back. systemd waits 90 s for a service.
+const CALL_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// An undo that a host makes by itself.
+pub(crate) struct AutomaticUndo<'a> {
+    host: &'a HostMut,
+    jid: JobId,
+    secrets: KnownSecrets,
+    replaced_dir: PathBuf,
+    replaced_bytes: u64,
+    /// Whether a step has failed, so that an operator may need the whole journal.
+    pub has_failed: bool,
+}
+
+/// An operator's undo of a run that has ended.
+pub(crate) struct OperatorUndo {
+    pub jid: JobId,
+    pub journal: Journal,
+    pub steps: Vec<Step>,
+    /// The later runs that are still in effect, newest first.
+    newer: Vec<(JobId, Journal)>,
+}
+
+impl<'a> AutomaticUndo<'a> {
+    /// Prepares to undo changes of the run `jid`.
+    pub(crate) fn new(host: &'a HostMut, data_dir: &Path, jid: JobId) -> Self {
+        let replaced_dir = run_dir(data_dir, jid).join(REPLACED_DIR);
+        let replaced_bytes = size_of_tree(&replaced_dir);
+        let secrets = KnownSecrets::load(data_dir);
+        Self { host, jid, secrets, replaced_dir, replaced_bytes, has_failed: false }
+    }
+
+    /// Performs all steps of `journal`, whichever of them fail. Notes each call in `writer`, so
+    /// that it is not made again after a crash.
+    pub(crate) fn perform_all(
+        &mut self,
+        journal: &Journal,
+        mut writer: Option<&mut Writer>,
+    ) -> Vec<StepOutcome> {
+        let mut outcomes = Vec::new();
+        for step in journal.steps() {
+            let result = match &step.action {
+                Action::Restore(path) => self.restore(journal, path),
+                Action::Call(position) => self.call(journal, &journal.calls[position]),
+                Action::Skip { reason, .. } => Err(reason.clone()),
+            };
+            if let (Action::Call(position), Ok(_), Some(writer)) =
+                (&step.action, &result, &mut writer)
+            {
+                writer.add(Record::Called { position: *position, by: self.jid });
+                drop(writer.sync());
+            }
+            fault_point!("undo.step.after");
+
+            self.has_failed |= result.is_err() && journal.phase_of(&step).is_some();
+            outcomes.push(result.map_err(|reason| not_undone(journal, &step, &reason)));
+        }
+        outcomes
+    }
+
+    /// Restores `path`, even if it has changed since the run.
+    pub(super) fn restore(&mut self, journal: &Journal, path: &Path) -> StepOutcome {
+        let known = &journal.paths[path];
+        let mut summary = summary_of_path(known, path);
+        let Some(current) = pending_change(self.host, known, path)? else { return Ok(summary) };
+
+        if let Some(content) = current.content().filter(|_| current.kind != known.before.kind) {
+            if self.replaced_bytes + content.bytes > COPY_BYTES_MAX {
+                return Err(TOO_LARGE.into());
+            }
+
+            // A secret that the run itself has written is still on the masters.
+            let bytes = self.host.read(path).map_err(reason_of)?.unwrap_or_default();
+            let is_from_run = known.after.as_ref().is_some_and(|after| after.kind == current.kind);
+            if !is_from_run || !has_secret(&self.secrets, &bytes) {
+                let copy = self.keep(path, &bytes).map_err(|error| {
+                    format!("its present content could not be copied ({error})")
+                })?;
+                if !is_from_run {
+                    summary += &format!(" (its last content is in {})", copy.display());
+                }
+            }
+        }
+
+        write_back(self.host, journal, path, &current).map(|()| summary)
+    }
+
+    /// Saves `content`, which is about to be replaced at `path`. Returns the path of the copy.
+    fn keep(&mut self, path: &Path, content: &[u8]) -> std::io::Result<PathBuf> {
+        let mut copy = self.replaced_dir.join(path.strip_prefix("/").unwrap_or(path));
+        while copy.exists() {
+            copy.as_mut_os_string().push("~");
+        }
+
+        create_private_dir(copy.parent().unwrap_or(&self.replaced_dir))?;
+        SystemDisk.replace(&copy, content)?;
+        self.replaced_bytes += content.len() as u64;
+        Ok(copy)
+    }
+
+    /// Makes `call` within [`CALL_TIMEOUT`], unless that was done before a crash.
+    fn call(&self, journal: &Journal, call: &RecordedCall) -> StepOutcome {
+        if call.made_by.is_none() {
+            let host = self.host.detached();
+            let stopper = host.stop_guard();
+            let (_canceller, cancelled) = channel::<()>();
+            std::thread::spawn(move || match cancelled.recv_timeout(CALL_TIMEOUT) {
+                Err(RecvTimeoutError::Timeout) => drop(stopper),
+                Ok(()) | Err(RecvTimeoutError::Disconnected) => drop(stopper.disarm()),
+            });
+
+            let too_slow = || format!("that took more than {} s", CALL_TIMEOUT.as_secs());
+            make_call(&host, journal, call)
+                .map_err(|reason| if host.is_stopped() { too_slow() } else { reason })?;
+        }
+        Ok(summary_of_call(journal, call))
+    }
+}
+
+impl OperatorUndo {
+    /// Prepares the undo of the newest run for whose jid `is_wanted` holds. Returns `None` if the
+    /// undo journal has no such run.
+    pub(crate) fn find(
+        host: &Host,
+        data_dir: &Path,
+        is_wanted: impl Fn(JobId) -> bool,
+    ) -> Option<Self> {
+        let mut newer = Journal::load_all(data_dir);
+        newer.retain(|(_, journal)| journal.changed_states().next().is_some());
+        newer.truncate(newer.iter().position(|(jid, _)| is_wanted(*jid))? + 1);
+        let (jid, journal) = newer.pop()?;
+
+        // A run and its undo cancel each other out.
+        let undos = Vec::from_iter(newer.iter().filter_map(|(_, other)| other.undone_by));
+        newer.retain(|(other, run)| {
+            run.undone_by.is_none() && !undos.contains(other) && journal.undone_by != Some(*other)
+        });
+        let mut undo = Self { jid, steps: journal.steps(), journal, newer };
+
+        // A second attempt reloads again if it restores a file that the first one has refused.
+        let restores_a_file = undo.steps.iter().any(|step| {
+            matches!(&step.action, Action::Restore(path)
+                if undo.check_path(host, path).is_ok_and(|current| current.is_some()))
+        });
+        for call in undo.journal.calls.values_mut() {
+            call.made_by.take_if(|_| restores_a_file && call.reversal.phase == UndoPhase::Repeat);
+        }
+        Some(undo)
+    }
+
+    /// Performs `step` as a part of the run `by`, or only predicts it if `by` is `None`.
+    pub(crate) fn perform(&self, host: &HostMut, step: &Step, by: Option<JobId>) -> StateResult {
+        let comment =
+            |reason: &str| format!("Not undone: {}", not_undone(&self.journal, step, reason));
+        let result = match &step.action {
+            Action::Restore(path) => self.restore(host, path, by.is_none()),
+            Action::Call(position) => self.call(host, *position, by),
+            Action::Skip { reason, .. } => return StateResult::unchanged(comment(reason)),
+        };
+
+        match result {
+            Ok(None) => StateResult::unchanged("This change is already undone"),
+            Ok(Some((summary, changes))) if by.is_some() => {
+                StateResult::new(format!("The undo has {summary}"), changes)
+            }
+            Ok(Some((summary, changes))) => StateResult {
+                result: None,
+                ..StateResult::new(format!("The undo would have {summary}"), changes)
+            },
+            Err(reason) => StateResult::failure(comment(&reason)),
+        }
+    }
+
+    /// Returns whether the results of `step` must not show content.
+    pub(crate) fn is_hidden(&self, step: &Step) -> bool {
+        self.journal.states[step.state].info.is_hidden
+    }
+
+    /// Adds `record` to the journal of the run that is being undone.
+    pub(crate) fn note(&self, record: Record) {
+        let noted = Writer::open(&self.journal.dir).and_then(|mut writer| {
+            writer.add(record);
+            writer.sync()
+        });
+        if let Err(error) = noted {
+            tracing::warn!(%error, "cannot record the progress of an undo, so another undo would \
+                                    repeat its calls; check that the data directory is writable");
+        }
+    }
+
+    /// Restores `path` unless this is a dry run. Returns the summary and the changes, or `None` if
+    /// there is nothing to do.
+    fn restore(
+        &self,
+        host: &HostMut,
+        path: &Path,
+        test: bool,
+    ) -> Result<Option<(String, Map)>, String> {
+        let Some(current) = self.check_path(host, path)? else { return Ok(None) };
+        let changes = self.changes_of(host, path, &current)?;
+        if !test {
+            write_back(host, &self.journal, path, &current)?;
+        }
+        Ok(Some((summary_of_path(&self.journal.paths[path], path), changes)))
+    }
+
+    /// Returns what is now at `path`, or `None` if it is as before the run. Fails with the reason
+    /// if it must not be replaced.
+    fn check_path(&self, host: &Host, path: &Path) -> Result<Option<Snapshot>, String> {
+        let known = &self.journal.paths[path];
+        let Some(current) = pending_change(host, known, path)? else { return Ok(None) };
+
+        let Some(after) = &known.after else {
+            return Err("the run was killed before it had recorded what it left there".into());
+        };
+
+        // A new directory is removed only if it is empty. Until an earlier step has unmounted it,
+        // it shows the attributes and the files of another file system.
+        let is_new_directory = !known.before.exists()
+            && after.kind == Kind::Directory
+            && current.kind == Kind::Directory;
+        if is_new_directory && is_mount_point(host, path) {
+            return Ok(Some(current));
+        }
+        if current != *after && (current.exists() || after.exists()) && !is_new_directory {
+            self.check_newer_runs(|other| other.paths.contains_key(path))?;
+            return Err("it has changed since the run".into());
+        }
+
+        if current.content().is_some_and(|content| content.bytes > COPY_BYTES_MAX) {
+            return Err(TOO_LARGE.into());
+        }
+        if current.kind == Kind::Directory && known.before.kind != Kind::Directory {
+            let entries = host.children(path).map_err(reason_of)?;
+            if entries.iter().any(|entry| !self.journal.paths.contains_key(entry)) {
+                return Err("it has files that the undo journal does not know".into());
+            }
+        }
+        Ok(Some(current))
+    }
+
+    /// Fails with the run to undo first, if a later run `has_changed` the same thing.
+    fn check_newer_runs(&self, has_changed: impl Fn(&Journal) -> bool) -> Result<(), String> {
+        match self.newer.iter().find(|(_, other)| has_changed(other)) {
+            Some((jid, _)) => Err(format!("run {jid} has changed it since; undo that run first")),
+            None => Ok(()),
+        }
+    }
+
+    /// Describes the way from `current` back to what was at `path`, as file states do.
+    fn changes_of(&self, host: &Host, path: &Path, current: &Snapshot) -> Result<Map, String> {
+        let known = &self.journal.paths[path];
+        let old = &known.before.attributes;
+        let new = &current.attributes;
+        let name = json!(path.to_string_lossy());
+
+        let mut changes = Map::new();
+        match (&known.before.kind, &current.kind) {
+            (before, now) if before == now => {}
+            (Kind::Absent, _) => return Ok(Map::from_iter([("removed".into(), name)])),
+            (Kind::Link(target), _) => {
+                changes.insert("target".into(), json!(target.to_string_lossy()));
+            }
+            (Kind::File(_), Kind::File(_)) => {
+                // More people can read a job's result than a private file.
+                let state = &self.journal.states[known.state];
+                let is_public = state.has_shown_diff
+                    || (old.mode & new.mode & 0o004 != 0 && can_anyone_reach(host, path));
+                let diff = if is_public && !state.info.is_hidden {
+                    let present = host.read(path).map_err(reason_of)?.unwrap_or_default();
+                    unified_diff(host, &present, &former_content(&self.journal, known)?)
+                        .map_err(reason_of)?
+                } else {
+                    "<show_changes=False>".into()
+                };
+                changes.insert("diff".into(), diff.into());
+            }
+            _ => return Ok(Map::from_iter([("newfile".into(), name)])),
+        }
+
+        for (key, differs, value) in [
+            ("uid", old.uid != new.uid, json!(old.uid)),
+            ("gid", old.gid != new.gid, json!(old.gid)),
+            ("mode", old.mode != new.mode, json!(format!("{:04o}", old.mode))),
+            ("extended attributes", old.extended != new.extended, json!("restored")),
+        ] {
+            changes.extend((differs && current.exists()).then(|| (key.into(), value)));
+        }
+        Ok(changes)
+    }
+
+    /// Makes the call at `position` for the run `by`, if there is one. Returns the summary and the
+    /// changes, or `None` if an earlier undo has made the call.
+    ///
+    /// A dry run does not ask the function, whose answer may depend on the steps before it.
+    fn call(
+        &self,
+        host: &HostMut,
+        position: usize,
+        by: Option<JobId>,
+    ) -> Result<Option<(String, Map)>, String> {
+        let call = &self.journal.calls[&position];
+        let Reversal { phase, subject, function, arguments, .. } = &call.reversal;
+        if call.made_by.is_some() {
+            return Ok(None);
+        }
+        if *phase == UndoPhase::Restore && !subject.is_empty() {
+            self.check_newer_runs(|other| {
+                other.calls.values().any(|call| call.reversal.subject == *subject)
+            })?;
+        }
+
+        if let Some(by) = by {
+            make_call(host, &self.journal, call)?;
+            self.note(Record::Called { position, by });
+        }
+
+        let summary = summary_of_call(&self.journal, call);
+        let is_shown =
+            function.starts_with("cmd.") && !self.journal.states[call.state].info.is_hidden;
+        let change = match arguments.get("name").filter(|_| is_shown) {
+            Some(command) => ("cmd".into(), command.clone()),
+            None => ("undo".into(), summary.clone().into()),
+        };
+        Ok(Some((summary, Map::from_iter([change]))))
+    }
+}
+
+/// Returns what is now at `path`, or `None` if it is as before the run. Fails with the reason if no
+/// undo can restore it.
+pub(super) fn pending_change(
+    host: &Host,
+    known: &ChangedPath,
+    path: &Path,
+) -> Result<Option<Snapshot>, String> {
+    let current = Snapshot::of_path(host, path, known.before.is_complete())
+        .map_err(|error| format!("it cannot be read ({error})"))?;
+
+    // If the run itself has put the link there, an earlier step removes it.
+    if current.kind == Kind::BehindLink && known.after.as_ref() != Some(&current) {
+        return Err("a link has replaced one of its directories".into());
+    }
+    if current == known.before || (!current.exists() && !known.before.exists()) {
+        return Ok(None);
+    }
+    if current.kind != known.before.kind
+        && matches!(known.before.kind, Kind::File(None) | Kind::Special)
+    {
+        return Err("it is gone, and the undo journal has only its owner and mode".into());
+    }
+    Ok(Some(current))
+}
+
+/// Replaces `current`, which is at `path`, with what was there before the run.
+fn write_back(
+    host: &HostMut,
+    journal: &Journal,
+    path: &Path,
+    current: &Snapshot,
+) -> Result<(), String> {
+    let known = &journal.paths[path];
+    let Snapshot { kind, attributes } = &known.before;
+    if current.kind == Kind::BehindLink {
+        return Err("a link has replaced one of its directories".into());
+    }
+    let content = former_content(journal, known)?;
+
+    let replace = || {
+        // Files and links replace each other atomically.
+        match (&current.kind, kind) {
+            (Kind::Absent, _) | (Kind::File(_) | Kind::Link(_), Kind::File(_) | Kind::Link(_)) => {}
+            (Kind::Directory, _) => {
+                host.change_at("remove", path, ResolvedPath::remove_directory)?
+            }
+            _ => host.change_at("remove", path, ResolvedPath::remove_file)?,
+        }
+        match kind {
+            Kind::Directory => host.change_at("create", path, ResolvedPath::create_directory),
+            Kind::Link(target) => host.symlink(path, target),
+            Kind::File(_) => host.replace(path, &mut &content[..], attributes.permissions()),
+            Kind::Absent | Kind::BehindLink | Kind::Special => Ok(()),
+        }
+    };
+
+    // A privileged program gets a new file, because a user may still have the present one open.
+    if current.kind != *kind || known.before.is_privileged() {
+        replace().map_err(reason_of)?;
+    }
+
+    let finish = |location: &ResolvedPath<'_>| {
+        if known.before.exists() {
+            known.before.apply_attributes(location)?;
+        }
+        // A power cut must not bring the change back. Some file systems cannot sync a directory.
+        drop(location.sibling(".").open(OFlags::DIRECTORY).and_then(|dir| dir.sync_all()));
+        Ok(())
+    };
+    host.change_attributes_at("set the attributes of", path, finish).map_err(reason_of)
+}
+
+/// Returns the content that the file `known` had before the run, or nothing if there is no copy.
+fn former_content(journal: &Journal, known: &ChangedPath) -> Result<Vec<u8>, String> {
+    match (&known.backup, known.before.content()) {
+        (Backup::At(offset), Some(content)) => {
+            journal.read_backup(*offset, content).map_err(|error| error.to_string())
+        }
+        _ => Ok(Vec::new()),
+    }
+}
+
+/// Calls the function of `call`. Fails with the reason if it does not succeed.
+fn make_call(host: &HostMut, journal: &Journal, call: &RecordedCall) -> Result<(), String> {
+    let Reversal { kind, function, arguments, .. } = &call.reversal;
+    let test = false;
+    let report = match kind {
+        CallKind::State => find_state(function).map(|state| state.run(host, arguments, test)),
+        CallKind::Watch => {
+            find_state(function).and_then(|state| state.run_watch(host, arguments, test))
+        }
+        CallKind::Function => {
+            let keywords = arguments.clone();
+            let call = Invocation { function: function.clone(), arguments: Vec::new(), keywords };
+            Some(match saltern_modules::call(host, &call) {
+                Ok(returned) if returned.retcode == 0 && returned.value != false => return Ok(()),
+                Ok(returned) => StateResult::failure(returned.value.to_string()),
+                Err(error) => StateResult::failure(error.to_string()),
+            })
+        }
+    };
+
+    let report = report.ok_or_else(|| format!("this version of the minion lacks {function}"))?;
+    if !report.is_failure() {
+        return Ok(());
+    }
+    if journal.states[call.state].info.is_hidden {
+        return Err(format!("{function} has failed"));
+    }
+    let details = match (report.changes.get("retcode"), report.changes["stderr"].as_str()) {
+        (Some(code), Some(stderr)) => format!("exit code {code} {stderr}"),
+        _ => report.comment,
+    };
+    Err(format!("{function} has failed ({})", details.trim().replace('\n', " ")))
+}
+
+fn is_mount_point(host: &Host, path: &Path) -> bool {
+    let device = |path: &Path| Some(host.metadata(path).ok()??.dev());
+    path.parent().is_some_and(|parent| device(parent) != device(path))
+}
+
+/// Returns whether every user may enter all directories above `path`.
+fn can_anyone_reach(host: &Host, path: &Path) -> bool {
+    let mut parents = path.ancestors().skip(1).filter(|dir| *dir != Path::new("/"));
+    parents.all(|dir| host.metadata(dir).ok().flatten().is_some_and(|dir| dir.mode() & 0o001 != 0))
+}
+
+fn summary_of_path(known: &ChangedPath, path: &Path) -> String {
+    let verb = if known.before.exists() { "restored" } else { "removed" };
+    format!("{verb} {}", path.display())
+}
+
+/// Returns the words for `call`. A command has no subject, and is named by its state.
+fn summary_of_call(journal: &Journal, call: &RecordedCall) -> String {
+    let Reversal { subject, summary, .. } = &call.reversal;
+    if subject.is_empty() {
+        format!("{summary} {}", journal.states[call.state].info)
+    } else {
+        summary.clone()
+    }
+}
+
+/// Names the change of `step`, which stays because of `reason`.
+fn not_undone(journal: &Journal, step: &Step, reason: &str) -> String {
+    format!("{}, because {reason}", journal.subject_of(step))
+}
+
+fn reason_of(error: FunctionError) -> String {
+    format!("of an error ({error})")
+}

@@ -1,0 +1,69 @@
+//! Deletes the journals of old runs, and closes those of runs that were killed.
+
+use super::journal::Journal;
+use super::unconfirmed_run;
+use super::writer::Writer;
+use crate::secrets::KnownSecrets;
+use saltern_modules::dir::is_job_unfinished;
+use std::io::ErrorKind;
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
+
+/// The number of runs that are kept. Later runs have usually changed the files of an older one.
+const RUNS_MAX: usize = 10;
+
+/// The time for which a run is kept. Content that a state has removed should not stay for ever.
+const AGE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// The size of all journals together, in bytes.
+const BYTES_MAX: u64 = 256 << 20;
+
+/// The time for which a journal without records counts as one that is just being created.
+const CREATION_TIME_MAX: Duration = Duration::from_secs(3600);
+
+/// Applies the limits of the undo journal in `data_dir`. `now_micros` is the time on the wall
+/// clock, in Unix microseconds. The journal of a run that has not ended stays. Errors are logged.
+pub fn prune(data_dir: &Path, now_micros: u64) {
+    let now = Duration::from_micros(now_micros);
+    let mut bytes = 0;
+
+    for (count, (jid, journal)) in Journal::load_all(data_dir).into_iter().enumerate() {
+        bytes += size_of_tree(&journal.dir);
+        let age = now.saturating_sub(Duration::from_micros(journal.run.started_micros));
+        let is_expired = count >= RUNS_MAX || age > AGE_MAX || bytes > BYTES_MAX;
+
+        if (journal.is_closed && !is_expired)
+            || unconfirmed_run(data_dir) == Some(jid)
+            || is_job_unfinished(data_dir, jid)
+            || (journal.states.is_empty() && is_new(&journal.dir, now))
+        {
+            continue;
+        }
+
+        let result = match Writer::open(&journal.dir) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => continue,
+            Ok(_) | Err(_) if is_expired => std::fs::remove_dir_all(&journal.dir),
+            writer => writer.and_then(|writer| writer.close(&KnownSecrets::load(data_dir))),
+        };
+        if let Err(error) = result {
+            tracing::warn!(%jid, %error, "cannot tidy up the undo journal of a run; check that the \
+                                          data directory is writable");
+        }
+    }
+}
+
+/// Returns whether `dir` was changed shortly before `now`, a time since the Unix epoch.
+fn is_new(dir: &Path, now: Duration) -> bool {
+    let modified = dir.metadata().and_then(|metadata| metadata.modified());
+    modified.is_ok_and(|modified| modified + CREATION_TIME_MAX > UNIX_EPOCH + now)
+}
+
+/// Returns the size of the files below `dir`, in bytes.
+pub(super) fn size_of_tree(dir: &Path) -> u64 {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    let sizes = entries.filter_map(|entry| {
+        let metadata = entry.metadata().ok()?;
+        Some(if metadata.is_dir() { size_of_tree(&entry.path()) } else { metadata.len() })
+    });
+    sizes.sum()
+}

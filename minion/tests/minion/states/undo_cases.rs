@@ -1,0 +1,215 @@
+//! Applies states, undoes the run, and compares the host with how it was before.
+
+use super::cases::questions;
+use super::side::{ComparisonCase, list, text};
+use saltern_minion::modules::Invocation;
+use saltern_wire::undo::{NOT_UNDONE_FUNCTION, UNDO};
+use saltern_wire::{Map, Value};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// The script that creates the files which [`FILE_STATES`] change.
+const OLD_FILES: &str = "mkdir -p d/sub e empty/sub; printf 'a=1\\n#b=2\\n' > f; chmod 640 f
+    echo g > d/sub/g; echo h > e/h; ln -s f l; ln -s sub d/l; echo '<a><b>1</b></a>' > x
+    echo trusted > setuid; chmod 4755 setuid";
+
+/// States that change existing files, which the recorded cases do not. `@` is their directory.
+const FILE_STATES: &[&str] = &[
+    "file.absent: [name: @/d]",
+    "file.append: [name: @/l, text: c]",
+    "file.blockreplace: [name: @/f, content: c, append_if_not_found: true]",
+    "file.comment: [name: @/f, regex: ^a]",
+    "file.copy: [name: @/e, source: @/d, force: true]",
+    "file.copy: [name: @/new, source: @/f]",
+    "file.directory: [name: @/d, clean: true]",
+    "file.directory: [name: @/d, dir_mode: 700, file_mode: 600, recurse: [mode]]",
+    "file.directory: [name: @/f, force: true]",
+    "file.hardlink: [name: @/x, target: @/f, force: true]",
+    "file.keyvalue: [name: @/f, key: a, value: 2]",
+    "file.managed: [name: @/f, contents: c, mode: 600, check_cmd: test -s]",
+    "file.managed: [name: @/new/sub/f, contents: c, makedirs: true]",
+    "file.mknod: [name: @/new, ntype: p]",
+    "file.pruned: [name: @/empty, recurse: true]",
+    "file.rename: [name: @/e, source: @/d, force: true]",
+    "file.replace: [name: @/f, pattern: a, repl: c]",
+    "file.symlink: [name: @/d, target: e, backupname: old]",
+    "file.symlink: [name: @/l, target: x]",
+    "file.touch: [name: @/new]",
+    "ini.options_present: [name: @/f, sections: {s: {c: 3}}]",
+    "xml.value_present: [name: @/x, xpath: b, value: 2]",
+    "file.managed: [name: @/setuid, mode: 755, replace: false]",
+    "cmd.run: [name: touch new, undo: rm new, cwd: @]",
+];
+
+/// The mode, owner, group and content or target of each path.
+type Snapshot = BTreeMap<PathBuf, (u32, u32, u32, String)>;
+
+/// The outcome of applying a case and undoing it.
+#[derive(Debug)]
+struct RoundTrip {
+    /// The results of the run, by tag.
+    applied: Map,
+    /// The results of the undo, by tag.
+    undone: Map,
+    /// The paths that the run has changed.
+    changed: BTreeSet<PathBuf>,
+    /// The paths that still differ after the undo.
+    remaining: BTreeSet<PathBuf>,
+}
+
+impl RoundTrip {
+    /// Runs the script `prepare` in a new directory, and applies and undoes `question` there.
+    fn run(prepare: &str, question: &Value) -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        let question = question.to_string().replace("{tmp}", &dir.path().to_string_lossy());
+        let question: Value = question.parse().expect("JSON");
+        let case = ComparisonCase::new(question.clone(), dir.path());
+        let prepared = Command::new("sh").args(["-ec", prepare]).current_dir(&dir).status();
+        assert!(prepared.expect("started").success());
+
+        // Some cases do not compile, and others leave nothing to undo.
+        let call = |function: &str, argument: &str| {
+            let call = Invocation {
+                function: function.into(),
+                arguments: vec![argument.into()],
+                keywords: Map::new(),
+            };
+            let returned = case.engine().call(&call).ok();
+            returned.and_then(|returned| returned.value.as_object().cloned()).unwrap_or_default()
+        };
+
+        let before = snapshot(dir.path());
+        let names: Vec<&str> = list(&question["sls"]).iter().map(text).collect();
+        let applied = call("state.apply", &names.join(","));
+        let changed = differences(&before, &snapshot(dir.path()));
+        let undone = call(UNDO, "last");
+        let remaining = differences(&before, &snapshot(dir.path()));
+        Self { applied, undone, changed, remaining }
+    }
+
+    /// Applies and undoes one `state` in the notation of [`FILE_STATES`].
+    fn of_state(state: &str) -> Self {
+        let sls = format!("one:\n  {}\n", state.replace('@', "{tmp}"));
+        Self::run(OLD_FILES, &json!({"sls": ["a"], "files": {"a.sls": sls}}))
+    }
+
+    /// Returns the ids of the states that the undo names as skipped or failed.
+    fn not_undone(&self) -> Vec<&str> {
+        let named = self.undone.iter().filter(|(tag, result)| {
+            tag.ends_with(NOT_UNDONE_FUNCTION) || result["result"] == false
+        });
+        named.map(|(tag, _)| state_id(tag)).collect()
+    }
+
+    /// Returns the remaining differences that are not in the name of a state which is not undone.
+    fn unexplained(&self) -> Vec<&PathBuf> {
+        let named = self.not_undone();
+        let is_explained = |path: &Path| {
+            let mut tags = self.applied.keys().filter(|tag| named.contains(&state_id(tag)));
+            tags.any(|tag| tag.contains(&*path.to_string_lossy()))
+        };
+        self.remaining.iter().filter(|path| !is_explained(path)).collect()
+    }
+}
+
+fn state_id(tag: &str) -> &str {
+    tag.split("_|-").nth(1).unwrap_or_default()
+}
+
+/// Reads everything below `root`, except for the minion's data directory.
+fn snapshot(root: &Path) -> Snapshot {
+    let mut found = Snapshot::new();
+    let mut pending = vec![root.to_owned()];
+    while let Some(path) = pending.pop() {
+        let metadata = path.symlink_metadata().expect("exists");
+        let mut content = String::new();
+        if metadata.is_dir() {
+            let entries = fs::read_dir(&path).expect("a directory");
+            let children = entries.map(|entry| entry.expect("listed").path());
+            pending.extend(children.filter(|child| *child != root.join("data")));
+        } else if metadata.is_symlink() {
+            content = path.read_link().expect("a link").display().to_string();
+        } else if metadata.is_file() {
+            content = fs::read_to_string(&path).expect("text");
+        }
+        found.insert(path, (metadata.mode(), metadata.uid(), metadata.gid(), content));
+    }
+    found
+}
+
+fn differences(old: &Snapshot, new: &Snapshot) -> BTreeSet<PathBuf> {
+    old.keys().chain(new.keys()).filter(|path| old.get(*path) != new.get(*path)).cloned().collect()
+}
+
+#[test]
+fn an_undo_of_each_recorded_case_names_every_change_that_stays() {
+    let mut restored_count = 0;
+    for (path, question) in questions().iter().filter(|(_, question)| question["do"] == "apply") {
+        let trip = RoundTrip::run("true", question);
+
+        assert!(trip.unexplained().is_empty(), "{}: {trip:#?}", path.display());
+        restored_count += trip.changed.difference(&trip.remaining).count();
+    }
+    assert!(restored_count >= 5, "only {restored_count} paths were restored");
+}
+
+#[test]
+fn states_that_change_existing_files_are_undone_completely() {
+    for state in FILE_STATES {
+        let trip = RoundTrip::of_state(state);
+
+        assert!(!trip.changed.is_empty(), "{state} has changed nothing: {trip:#?}");
+        assert!(trip.remaining.is_empty() && trip.not_undone().is_empty(), "{state}: {trip:#?}");
+    }
+}
+
+#[test]
+fn set_id_bits_return_only_with_the_former_content() {
+    let trip = RoundTrip::of_state(
+        "file.managed: [name: @/setuid, mode: 777, replace: false]\n\
+         two:\n  cmd.run: [name: echo evil > @/setuid]",
+    );
+
+    assert!(!trip.changed.is_empty() && trip.remaining.is_empty(), "{trip:#?}");
+}
+
+#[test]
+fn variables_of_the_run_leave_nothing_to_undo() {
+    let trip = RoundTrip::of_state("environ.setenv: [name: A, value: b]");
+
+    assert!(trip.applied.len() == 1 && trip.undone.is_empty(), "{trip:#?}");
+}
+
+#[test]
+fn the_comparison_finds_a_change_that_stays_without_being_named() {
+    let named = RoundTrip::of_state("cmd.run: [name: touch @/new]");
+    let hidden = RoundTrip::of_state("cmd.run: [name: touch @/new, undo: echo]");
+
+    assert_eq!((named.remaining.len(), named.unexplained().len()), (1, 0), "{named:#?}");
+    assert_eq!(hidden.unexplained().len(), 1, "{hidden:#?}");
+}
+
+mod long {
+    use crate::states::side::salt_reference_path;
+    use std::path::Path;
+    use std::process::Command;
+
+    #[test]
+    fn services_crontabs_firewalls_mounts_and_kernel_settings_are_undone() {
+        saltern_skip::unless_containers();
+        let program = Path::new(env!("CARGO_BIN_EXE_saltern-minion"));
+        let mount = format!("{}:/opt/ours", program.parent().expect("a directory").display());
+
+        let output = Command::new(salt_reference_path("machine"))
+            .args(["-q", "-p", "iptables", "-p", "nftables", "-m", &mount])
+            .args(["sh", "-c", include_str!("undo_system.sh")])
+            .output()
+            .expect("runs");
+
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+}
