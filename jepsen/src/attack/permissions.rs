@@ -339,10 +339,11 @@ impl PermissionAttack<'_> {
                     status == 200 && response.contains(VICTIM) && !line.contains(VICTIM);
 
                 // A webhook has its own secret, so an API token does not even authenticate there.
-                // The victim's job is not an orchestration, so those routes do not find it.
+                // The victim's job is not an orchestration, so those routes do not find it. An
+                // undo looks only among the jobs that the operator may read.
                 let refusal = if route.starts_with("/hook/") {
                     401
-                } else if route.contains("/orchestrations/{jid}") {
+                } else if route.contains("/orchestrations/{jid}") || route == "/ui/undo/{jid}" {
                     404
                 } else {
                     403
