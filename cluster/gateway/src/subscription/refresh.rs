@@ -81,6 +81,7 @@ impl Subscription<'_> {
         let context = &self.services.context;
         let mut refresh = Refresh::default();
         let mut was_safe = true;
+        let mut pause = Duration::ZERO;
         loop {
             if context.consensus.quorum().fresh
                 && let Ok(claims) = context.tables().recent_claims(self.minion.ordinal)
@@ -91,7 +92,12 @@ impl Subscription<'_> {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
 
-            if refresh.is_due(|| context.presence.is_at_lower_master(&self.minion.id)) {
+            // Polls go on during the pause. Otherwise a job could begin, end and leave the recent
+            // claims unseen.
+            pause = pause.saturating_sub(POLL_INTERVAL);
+            if pause.is_zero()
+                && refresh.is_due(|| context.presence.is_at_lower_master(&self.minion.id))
+            {
                 let is_safe = self.is_refresh_safe().await;
                 if !is_safe && was_safe {
                     tracing::info!(
@@ -105,7 +111,7 @@ impl Subscription<'_> {
                 if is_safe && self.ask(Query::RefreshPillar).await.is_some() {
                     refresh.handle_answer();
                 }
-                tokio::time::sleep(REFRESH_PAUSE).await;
+                pause = REFRESH_PAUSE;
             }
         }
     }
