@@ -57,6 +57,13 @@ impl Tables {
         staged_among(&self.live().index, revisions)
     }
 
+    /// Returns whether any environment of `tree` keeps a revision that has never been current.
+    pub fn has_staged(&self, tree: TreeKind) -> bool {
+        let live = self.live();
+        let rows = live.index.environments.values().filter(|row| row.tree == tree);
+        rows.flat_map(|row| &row.revisions).any(|revision| revision.is_staged)
+    }
+
     /// Returns what the rollout `spec` of `actor` would promote if it succeeded now on all of its
     /// minions, or `None` if none of its revisions is staged.
     pub fn promotion_of(&self, actor: &Actor, spec: &RolloutSpec) -> Option<Promotion> {

@@ -6,15 +6,17 @@
 //!
 //! - when a job with a staged pillar has ended, however it has ended;
 //! - when a session begins, if such a job is running or is among the minion's recent claims. The
-//!   minion may just have restarted, or have lost its master before the refresh.
+//!   minion may just have restarted, or have lost its master before the refresh;
+//! - when jobs have left the recent claims unseen, while there is a staged pillar.
 //!
-//! Both follow from the replicated state, so any master can take over. Nothing records whether the
+//! These follow from the replicated state, so any master can take over. Nothing records whether the
 //! minion has got the job's pillar, or has been refreshed since, so most refreshes are needless.
 //! They only make the minion see the published pillar sooner than it would in Salt.
 
 use super::Subscription;
 use crate::pillar;
 use crate::queries::Query;
+use saltern_store::gateway::RECENT_CLAIMS_MAX;
 use saltern_wire::JobId;
 use saltern_wire::files::TreeKind;
 use std::collections::BTreeSet;
@@ -34,6 +36,8 @@ struct ClaimedJobs {
     recent: BTreeSet<JobId>,
     /// The jobs that the minion may still be running.
     running: BTreeSet<JobId>,
+    /// Whether there is a staged pillar that a job could have used.
+    is_pillar_staged: bool,
 }
 
 /// The refresh that one session owes its minion.
@@ -52,13 +56,18 @@ struct Refresh {
 impl Refresh {
     /// Notes the minion's `jobs` at this moment.
     fn handle_jobs(&mut self, jobs: ClaimedJobs, has_staged_pillar: impl Fn(&JobId) -> bool) {
+        let has_gap = jobs.recent.len() >= RECENT_CLAIMS_MAX
+            && self.earlier.as_ref().is_none_or(|earlier| earlier.recent.is_disjoint(&jobs.recent));
+        let may_have_missed_one = has_gap && jobs.is_pillar_staged;
+
         if let Some(earlier) = &self.earlier {
             // A short job begins and ends between two polls, and a long one outlasts its claim.
             let started = jobs.recent.difference(&earlier.recent).chain(&earlier.running);
-            self.is_owed_for_end |=
-                started.filter(|jid| !jobs.running.contains(*jid)).any(has_staged_pillar);
+            self.is_owed_for_end |= may_have_missed_one
+                || started.filter(|jid| !jobs.running.contains(*jid)).any(has_staged_pillar);
         } else {
-            self.is_owed_for_start = jobs.recent.union(&jobs.running).any(has_staged_pillar);
+            self.is_owed_for_start =
+                may_have_missed_one || jobs.recent.union(&jobs.running).any(has_staged_pillar);
         }
         self.earlier = Some(jobs);
     }
@@ -87,13 +96,14 @@ impl Subscription<'_> {
                 && let Ok(claims) = context.tables().recent_claims(self.minion.ordinal)
             {
                 let recent = claims.iter().map(|claim| claim.jid).collect();
-                let jobs = ClaimedJobs { recent, running: self.claimed_jobs() };
+                let is_pillar_staged = context.tables().has_staged(TreeKind::Pillar);
+                let jobs = ClaimedJobs { recent, running: self.claimed_jobs(), is_pillar_staged };
                 refresh.handle_jobs(jobs, |jid| self.has_staged_pillar(jid));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
 
-            // Polls go on during the pause. Otherwise a job could begin, end and leave the recent
-            // claims unseen.
+            // Polls go on during the pause. Otherwise more jobs would leave the recent claims
+            // unseen, which causes another refresh.
             pause = pause.saturating_sub(POLL_INTERVAL);
             if pause.is_zero()
                 && refresh.is_due(|| context.presence.is_at_lower_master(&self.minion.id))
@@ -149,7 +159,8 @@ mod tests {
         let parse = |jids: &[&str]| -> BTreeSet<JobId> {
             jids.iter().map(|jid| jid.parse().unwrap()).collect()
         };
-        let jobs = ClaimedJobs { recent: parse(recent), running: parse(running) };
+        let jobs =
+            ClaimedJobs { recent: parse(recent), running: parse(running), is_pillar_staged: true };
         refresh.handle_jobs(jobs, |jid| parse(&[PLAN]).contains(jid));
         refresh.is_due(|| false)
     }
@@ -174,6 +185,17 @@ mod tests {
         assert!(!poll(&mut refresh, &[PING], &[PLAN]));
 
         assert!(poll(&mut refresh, &[PING], &[]));
+    }
+
+    #[test]
+    fn a_refresh_is_owed_if_a_plan_may_have_left_the_recent_claims_between_two_polls() {
+        let pings = Vec::from_iter((10..60).map(|second| format!("202601020305{second}000000")));
+        let pings = Vec::from_iter(pings.iter().map(String::as_str));
+        let mut refresh = Refresh::default();
+        assert!(!poll(&mut refresh, &pings[..1], &[]));
+        assert!(!poll(&mut refresh, &pings[..RECENT_CLAIMS_MAX], &[]));
+
+        assert!(poll(&mut refresh, &pings[pings.len() - RECENT_CLAIMS_MAX..], &[]));
     }
 
     #[test]
