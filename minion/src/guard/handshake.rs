@@ -300,7 +300,6 @@ impl<'a> Probe<'a> {
 
         match response.verdict {
             ProbeVerdict::Passed => Ok(()),
-            ProbeVerdict::Busy => Err(AttemptError::Busy),
             ProbeVerdict::OwnMasterUnreachable(cause) => {
                 Err(AttemptError::OwnMasterUnreachable(cause))
             }

@@ -55,9 +55,6 @@ impl ProbeResponse {
 pub enum ProbeVerdict {
     /// The master has found nothing wrong.
     Passed,
-    /// The master has not tried to connect to [`ProbeRequest::own_master`], because of its rate
-    /// limit.
-    Busy,
     /// The master cannot connect to [`ProbeRequest::own_master`], for the given reason.
     OwnMasterUnreachable(String),
 }

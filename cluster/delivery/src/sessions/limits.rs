@@ -49,17 +49,6 @@ const ATTACHES_BURST: u32 = 30;
 /// limit on sessions.
 const KEYS_MAX: usize = 20_000;
 
-/// The sustained number of connections per second that this master opens to other masters for the
-/// probes of one minion.
-const MESH_DIALS_PER_SECOND: u32 = 1;
-
-/// The number of such connections in a burst. It allows for a few short runs in a row.
-const MESH_DIALS_BURST: u32 = 10;
-
-/// The maximum number of minions that cause such connections at one time. Only the minions on the
-/// masters' hosts need them.
-const MESH_DIAL_KEYS_MAX: usize = 32;
-
 /// The rate limit of one session, in units of [`super::calls::cost_of`] per second. A minion that
 /// drains its outbox over a fast link uses a few hundred.
 const UNITS_PER_SECOND: u32 = 2_000;
@@ -89,7 +78,6 @@ pub struct AttachLimits {
     strangers: Bucket,
     sources: Buckets<String>,
     attaches: Buckets<PublicKey>,
-    mesh_dials: Buckets<PublicKey>,
 }
 
 /// The rate-limit units that a session is charged for a proof of the newest master list. The proof
@@ -103,7 +91,6 @@ impl AttachLimits {
             strangers: Bucket::new(STRANGERS_PER_SECOND, STRANGERS_BURST, now),
             sources: Buckets::new(SOURCE_PER_SECOND, SOURCE_BURST, SOURCES_MAX),
             attaches: Buckets::new(ATTACHES_PER_SECOND, ATTACHES_BURST, KEYS_MAX),
-            mesh_dials: Buckets::new(MESH_DIALS_PER_SECOND, MESH_DIALS_BURST, MESH_DIAL_KEYS_MAX),
         }
     }
 
@@ -111,12 +98,6 @@ impl AttachLimits {
     /// within the rate limit.
     pub fn attach(&mut self, key: PublicKey, now: Duration) -> bool {
         self.attaches.take(key, now)
-    }
-
-    /// Counts a connection to another master for a probe with the minion key `key`, and returns
-    /// whether it is within the rate limit.
-    pub fn dial_mesh(&mut self, key: PublicKey, now: Duration) -> bool {
-        self.mesh_dials.take(key, now)
     }
 
     /// Counts the submission of an unknown key from the address `source`, and returns whether it is

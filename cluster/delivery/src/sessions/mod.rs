@@ -242,6 +242,7 @@ pub struct SessionsState {
     next_session_id: AtomicU64,
     /// The number of probes of accepted minions since the start.
     probes: AtomicU64,
+    mesh_dials: probe::MeshDials,
     /// The metrics of minions that moved here from other masters.
     pub(crate) moves: moves::Moves,
     /// The switch that holds back returns while the minions of a dead master fail over to this one.
@@ -348,6 +349,7 @@ impl Sessions {
             credentials,
             next_session_id: AtomicU64::new(1),
             probes: AtomicU64::new(0),
+            mesh_dials: probe::MeshDials::default(),
             moves: moves::Moves::default(),
             failover_priority: failover_priority::FailoverPriority::default(),
             prover,

@@ -94,9 +94,10 @@ async fn the_probe_of_a_stranger_is_refused_and_submits_no_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_probe_makes_a_master_dial_only_listed_masters_and_not_too_often() {
+async fn every_probe_that_names_a_listed_master_gets_the_result_of_a_dial() {
     let cluster = SessionTestCluster::new(2).await;
-    for name in ["web", "db"] {
+    let names = Vec::from_iter((0..50).map(|number| format!("web-{number}")));
+    for name in &names {
         cluster.masters[0].consensus.enrol(&id(name), &key_of(name));
     }
 
@@ -104,14 +105,11 @@ async fn a_probe_makes_a_master_dial_only_listed_masters_and_not_too_often() {
     let has_dialled = |answer: &Result<ProbeVerdict, String>| {
         matches!(answer, Ok(ProbeVerdict::OwnMasterUnreachable(_)))
     };
-    assert_eq!(probe(&cluster, "web", "web", Some(9)).await, Ok(ProbeVerdict::Passed));
+    assert_eq!(probe(&cluster, "web-0", "web-0", Some(9)).await, Ok(ProbeVerdict::Passed));
 
-    let mut answers = Vec::new();
-    for _ in 0..20 {
-        answers.push(probe(&cluster, "web", "web", Some(2)).await);
-    }
-    assert!(has_dialled(&answers[0]) && answers.contains(&Ok(ProbeVerdict::Busy)), "{answers:?}");
-    assert!(has_dialled(&probe(&cluster, "db", "db", Some(2)).await));
+    let probes = names.iter().map(|name| probe(&cluster, name, name, Some(2)));
+    let answers = futures::future::join_all(probes).await;
+    assert!(answers.iter().all(has_dialled), "{answers:?}");
 }
 
 #[tokio::test(start_paused = true)]
