@@ -137,6 +137,9 @@ pub struct RunSummary {
     /// Whether the host has undone the run by itself.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_undone: bool,
+    /// Whether that undo has left changes, because a step failed or a change is final.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_undo_partial: bool,
     /// The fingerprints of the IDs of some states that were undone, by the host or by this run. The
     /// results of an operator's undo have no more of the original tags than these IDs.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
@@ -423,6 +426,7 @@ fn summarize_run(outcome: &Unexpanded<Outcome>, needs: &SummaryNeeds) -> Option<
     let is_undone = states.iter().any(|state| state.tag == UNDONE_TAG);
     let mut run = RunSummary {
         is_undone,
+        is_undo_partial: is_undone && !outcome.is_completely_undone(),
         undone_ids: undone_ids(&states, is_undone),
         states: Some(cast::saturating::<u32>(states.len())),
         changed: cast::saturating::<u32>(changed),

@@ -6,6 +6,7 @@
 use crate::freeze::{Blocks, Freeze};
 use crate::job::{Outcome, OutcomeKind, Unexpanded};
 use crate::plan::{APPLIED_BY_KEY, ChangeCause, REFUSED_KEY};
+use crate::undo::{UNDONE_TAG, count_not_undone};
 use crate::{LEFT_OUT, MinionId, Value, catalog};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -147,6 +148,17 @@ impl Unexpanded<Outcome> {
         }
     }
 
+    /// Returns whether the host has undone the run by itself, and reports that no change stays.
+    pub fn is_completely_undone(&self) -> bool {
+        let entry = match &self.states {
+            Some(states) => {
+                states.shapes().find(|(tag, _)| *tag == UNDONE_TAG).map(|(_, shape)| shape)
+            }
+            None => self.head.value.get(UNDONE_TAG),
+        };
+        entry.and_then(count_not_undone) == Some(0)
+    }
+
     /// Returns [`was_not_attempted`] for the complete outcome.
     pub fn was_not_attempted(&self) -> bool {
         let first_state = self.states.as_ref().and_then(|states| states.shapes().next());
@@ -167,6 +179,15 @@ pub fn tagged_entries(value: &Value) -> Option<impl Iterator<Item = (&str, &Valu
     let single = is_untagged_result(value).then_some((LOW_TAG, value));
     let tagged = map.iter().take(if single.is_some() { 0 } else { map.len() });
     Some(single.into_iter().chain(tagged.map(|(tag, entry)| (tag.as_str(), entry))))
+}
+
+/// Returns whether the return `value` shows a change that a state has made. A minion in test mode
+/// reports changes without a result, and has not made them.
+pub fn shows_applied_change(value: &Value) -> bool {
+    tagged_entries(value).into_iter().flatten().any(|(_, entry)| {
+        !entry["result"].is_null()
+            && entry["changes"].as_object().is_some_and(|changes| !changes.is_empty())
+    })
 }
 
 /// Returns whether `value` is the result of one state without a tag, as `state.low` returns it.

@@ -4,6 +4,7 @@
 //! *guarded* run succeeds only if the host can then make a new connection to a master. Otherwise
 //! the host undoes the run by itself.
 
+use crate::Value;
 use crate::time::human;
 use std::time::Duration;
 
@@ -23,6 +24,10 @@ pub const UNDO: &str = "state.undo";
 /// The key that marks a state in the return of `state.plan` whose change could not be undone. Its
 /// value is the reason, as the end of the sentence "It cannot be undone, because …".
 pub const IRREVERSIBLE_KEY: &str = "__irreversible__";
+
+/// The key that marks one result of a run whose undo journal has changes that the results may not
+/// show, for example because a state has failed halfway. Its value is `true`.
+pub const UNREPORTED_CHANGES_KEY: &str = "__unreported_changes__";
 
 /// The tag of the failed result that a host adds to a run which it has undone by itself.
 ///
@@ -82,6 +87,12 @@ pub struct PeriodError(Duration);
 /// Returns `period` if a guarded run may have it. Fails if it is too short or too long.
 pub fn check_period(period: Duration) -> Result<Duration, PeriodError> {
     if (PERIOD_MIN..=PERIOD_MAX).contains(&period) { Ok(period) } else { Err(PeriodError(period)) }
+}
+
+/// Returns the number of changes that stay according to `entry`, the result with [`UNDONE_TAG`].
+/// Returns `None` if it has no report.
+pub fn count_not_undone(entry: &Value) -> Option<usize> {
+    entry[REPORT_KEY]["not_undone"].as_array().map(Vec::len)
 }
 
 impl std::fmt::Display for UndoReport {

@@ -308,8 +308,8 @@ fn record_complete_return(
     returns::put(&mut tx.overlay, jid, ordinal, &row);
     tx.part(|tx| health::record_return(tx, jid, ordinal, summary))?;
     let run = summary.as_ref().ok().and_then(|summary| summary.run.as_deref());
-    if run.is_some_and(|run| run.is_undone) {
-        super::automation::rollout::record_undone(tx, jid, ordinal);
+    if let Some(run) = run.filter(|run| run.is_undone) {
+        super::automation::rollout::record_undone(tx, jid, ordinal, run);
     }
 
     let progress =

@@ -21,7 +21,7 @@ use saltern_wire::health_check::{HEALTH_TAG, UNCHECKED_KEY};
 use saltern_wire::job::OutcomeKind;
 use saltern_wire::stock::STOCK_KEY;
 use saltern_wire::text::plural;
-use saltern_wire::undo::{REPORT_KEY, UNDONE_TAG};
+use saltern_wire::undo::{UNDONE_TAG, count_not_undone};
 use saltern_wire::{JobId, Ordinal, Value, cast};
 
 /// The maximum number of returns that one view reads to explain failures, or for a notice.
@@ -374,11 +374,18 @@ fn view(index: &Index, rollout: &Rollout) -> RolloutView {
             name_some(&index.sorted_names(&rollout.unchecked))
         ));
     }
-    if !rollout.undone.is_empty() {
+    let restored = &rollout.undone - &rollout.partly_undone;
+    if !restored.is_empty() {
         notices.push(format!(
-            "these minions have undone the change by themselves, and their results name any part \
-             that stays: {}",
-            name_some(&index.sorted_names(&rollout.undone))
+            "these minions have undone the change by themselves: {}",
+            name_some(&index.sorted_names(&restored))
+        ));
+    }
+    if !rollout.partly_undone.is_empty() {
+        notices.push(format!(
+            "these minions could undo the change only in part, and their results name what stays: \
+             {}",
+            name_some(&index.sorted_names(&rollout.partly_undone))
         ));
     }
     notices.extend(super::staging::rollout_notice(index, rollout));
@@ -497,8 +504,9 @@ fn minion_view(
             state = MinionState::RollingBack;
         } else if last_step.is_none() {
             // The line about a failure matters more, and a lost minion stays marked as such. One
-            // that has undone the change needs no rollback.
-            state = if is_lost || is_undone { state } else { MinionState::NotRolledBack };
+            // that has undone the whole change needs no rollback.
+            let is_restored = is_undone && !rollout.partly_undone.contains(minion);
+            state = if is_lost || is_restored { state } else { MinionState::NotRolledBack };
             detail = detail.or(failed_in.is_none().then_some("has nothing to go back to"));
         } else if rollout.frozen.contains(minion) {
             state = MinionState::NotRolledBack;
@@ -551,7 +559,7 @@ fn describe_failure(value: &Value) -> String {
     };
 
     let mut parts = vec![first_line(&undone["comment"])];
-    let staying = undone[REPORT_KEY]["not_undone"].as_array().map_or(0, Vec::len);
+    let staying = count_not_undone(undone).unwrap_or_default();
     parts.extend((staying > 0).then(|| format!("Not undone: {}.", plural(staying, "change"))));
     parts.extend(first);
     parts.join(" ")

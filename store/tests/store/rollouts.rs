@@ -23,9 +23,10 @@ use saltern_wire::event::Cursor;
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::id::TokenId;
-use saltern_wire::job::Job;
+use saltern_wire::job::{Job, Outcome};
 use saltern_wire::plan::{APPLY_PLAN, PlanId};
 use saltern_wire::target::Target;
+use saltern_wire::undo::{REPORT_KEY, UNDONE_TAG};
 use saltern_wire::{JobId, LogicalTime, Map};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -143,15 +144,29 @@ impl Scene {
     /// `steps` with these minions.
     fn stopped_by(storage: &TestStorage, results: &[(u32, bool)], steps: &[&[u32]]) -> Self {
         let minions: Vec<u32> = results.iter().map(|(minion, _)| *minion).collect();
+        let budget = results.iter().filter(|(_, success)| !success).count() as u64;
+        let (mut scene, jid) = Self::applying(storage, &minions, budget, steps);
+        scene.answer(jid, results);
+        scene
+    }
+
+    /// Starts a rollout to `minions` with this `budget`, whose rollback has `steps` with these
+    /// minions. Also returns the job of its wave.
+    fn applying(
+        storage: &TestStorage,
+        minions: &[u32],
+        budget: u64,
+        steps: &[&[u32]],
+    ) -> (Self, JobId) {
         let names: Vec<String> = minions.iter().map(|minion| format!("web-{minion}")).collect();
         let mut replica = TestReplica::new(storage);
         replica.run(bootstrap()).unwrap();
         replica.enrol(&names.iter().map(String::as_str).collect::<Vec<_>>());
         let id = JobId::mint(replica.now, 1);
 
-        let mut command = start(id, &minions);
+        let mut command = start(id, minions);
         if let Command::Automation(AutomationCommand::StartRollout { spec, .. }) = &mut command {
-            spec.budget = results.iter().filter(|(_, success)| !success).count() as u64;
+            spec.budget = budget;
             spec.back_to.extend(steps.iter().map(|minions| RollbackStep {
                 files: BTreeMap::new(),
                 pillar: BTreeMap::new(),
@@ -163,10 +178,9 @@ impl Scene {
         replica.run(command).unwrap();
 
         let mut scene = Self { replica, id };
-        let (jid, open) = scene.wave_job(&minions);
+        let (jid, open) = scene.wave_job(minions);
         scene.step(open).unwrap();
-        scene.answer(jid, results);
-        scene
+        (scene, jid)
     }
 
     /// Lets each minion in `results` run the job `jid`, with or without success.
@@ -280,6 +294,34 @@ fn a_minion_that_fails_one_step_or_has_none_is_not_rolled_back() {
     assert_eq!(view.summary.status, RolloutStatus::RollbackFailed);
     assert_eq!(scene.states(), [NotRolledBack, NotRolledBack, RolledBack]);
     assert_eq!(view.waves[0].minions[0].detail.as_deref(), Some("has nothing to go back to"));
+}
+
+#[test]
+fn a_minion_without_steps_fails_the_rollback_unless_it_has_undone_everything() {
+    for (staying, state, status) in [
+        (json!([]), MinionState::Failed, RolloutStatus::RolledBack),
+        (json!(["/etc/app"]), MinionState::NotRolledBack, RolloutStatus::RollbackFailed),
+    ] {
+        // The return of a large run is packed.
+        for state_count in [0, 200] {
+            let storage = TestStorage::memory();
+            let (mut scene, jid) = Scene::applying(&storage, &[1, 2], 1, &[&[1]]);
+            scene.answer(jid, &[(1, true)]);
+
+            let mut value = json!({});
+            for id in 0..state_count {
+                value[format!("test_|-{id}_|-{id}_|-nop")] = json!({"result": true, "changes": {}});
+            }
+            value[UNDONE_TAG] =
+                json!({"result": false, "changes": {}, REPORT_KEY: {"not_undone": staying}});
+            let parts = return_parts(jid, &Outcome { value, ..outcome("", false) });
+            scene.replica.run(accept_job(jid, 2)).unwrap();
+            scene.replica.run(record_return(2, parts)).unwrap();
+            scene.roll_back(&[(1, true)]);
+
+            assert_eq!((scene.states()[1], scene.view().summary.status), (state, status));
+        }
+    }
 }
 
 #[test]

@@ -19,8 +19,8 @@ use saltern_wire::function::Invocation;
 use saltern_wire::job::{Job, Outcome, OutcomeKind, Progress};
 use saltern_wire::plan::{APPLY_PLAN, PLAN};
 use saltern_wire::state_call::{RunMode, StateCall};
-use saltern_wire::state_run::tagged_entries;
-use saltern_wire::undo::{REPORT_KEY, UNDO_KEYWORD, UNDONE_TAG};
+use saltern_wire::state_run::{shows_applied_change, tagged_entries};
+use saltern_wire::undo::{UNDO_KEYWORD, UNDONE_TAG, UNREPORTED_CHANGES_KEY, count_not_undone};
 use saltern_wire::{JobId, MinionId, Ordinal};
 use std::sync::Arc;
 
@@ -158,20 +158,17 @@ fn may_have_started(progress: Progress) -> bool {
 
 /// Returns whether the host may still have changes of the state run that ended with `outcome`.
 fn may_have_left_changes(outcome: &Outcome) -> bool {
-    if let Some(staying) = outcome.value[UNDONE_TAG][REPORT_KEY]["not_undone"].as_array() {
-        return !staying.is_empty();
+    if let Some(staying) = count_not_undone(&outcome.value[UNDONE_TAG]) {
+        return staying > 0;
     }
 
     match outcome.kind {
         OutcomeKind::Refused => false,
         OutcomeKind::Interrupted | OutcomeKind::OutputDropped => true,
         OutcomeKind::Finished => {
-            // A minion in test mode reports changes without a result, and has not made them.
             let mut entries = tagged_entries(&outcome.value).into_iter().flatten();
-            entries.any(|(_, entry)| {
-                !entry["result"].is_null()
-                    && entry["changes"].as_object().is_some_and(|changes| !changes.is_empty())
-            })
+            shows_applied_change(&outcome.value)
+                || entries.any(|(_, entry)| entry[UNREPORTED_CHANGES_KEY] == true)
         }
     }
 }
@@ -179,18 +176,23 @@ fn may_have_left_changes(outcome: &Outcome) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use saltern_wire::undo::REPORT_KEY;
     use serde_json::json;
 
     #[test]
     fn only_a_run_whose_changes_may_remain_needs_an_undo() {
         let tag = "file_|-a_|-/a_|-managed";
         let changed = json!({"result": true, "changes": {"diff": "New file"}});
+        let failed = json!({"result": false, "changes": {}});
+        let failed_halfway = json!({"result": false, "changes": {}, UNREPORTED_CHANGES_KEY: true});
         let report = |staying: &[&str]| json!({REPORT_KEY: {"not_undone": staying}});
 
         for (kind, value, expected) in [
             (OutcomeKind::Finished, json!({tag: changed}), true),
             (OutcomeKind::Finished, json!({tag: {"result": true, "changes": {}}}), false),
             (OutcomeKind::Finished, json!({tag: {"result": null, "changes": {"a": 1}}}), false),
+            (OutcomeKind::Finished, json!({tag: failed}), false),
+            (OutcomeKind::Finished, json!({tag: failed_halfway}), true),
             (OutcomeKind::Finished, json!(["No matching sls found"]), false),
             (OutcomeKind::Finished, json!({tag: changed, UNDONE_TAG: report(&[])}), false),
             (OutcomeKind::Finished, json!({tag: changed, UNDONE_TAG: report(&["/a"])}), true),

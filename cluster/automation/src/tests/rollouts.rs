@@ -1223,7 +1223,7 @@ async fn minions_that_are_cut_off_keep_their_places_for_the_period_and_report_th
 
     let view = run.view();
     assert_eq!((view.summary.status, view.summary.changed), (RolloutStatus::Stopped, 2));
-    assert_has(&view.notices.concat(), "any part that stays: web-1, web-2");
+    assert_has(&view.notices.concat(), "what stays: web-1, web-2");
     for minion in &view.waves[0].minions[..2] {
         assert_eq!(minion.detail.as_deref(), Some("The host undid the run. Not undone: 1 change."));
     }

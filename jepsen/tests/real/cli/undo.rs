@@ -102,6 +102,26 @@ async fn an_undo_refuses_a_changed_file_and_restores_the_others() -> anyhow::Res
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_undo_includes_a_minion_whose_failed_state_has_hidden_its_change() -> anyhow::Result<()>
+{
+    let shop = Shop::start().await?;
+    let shell = &shop.shell;
+    shop.apply()?;
+
+    // The first minion creates the directory, and both fail because the name is too long.
+    let stem = format!("{}/{{{{ grains.id }}}}.d", shop.test_cluster.dir.path().display());
+    let name = "n".repeat(300);
+    shop.push("one", &format!("long:\n  file.touch: [name: {stem}/{name}, makedirs: true]\n"))?;
+    shell.run("mkdir $LAB/minion-2.d")?;
+    shell.check_output("saltern run '*' state.apply shop", 1, &["too long"])?;
+    shell.run("test -d $LAB/minion-1.d")?;
+
+    shell.run("saltern undo last --yes")?;
+
+    shell.run("test ! -e $LAB/minion-1.d -a -d $LAB/minion-2.d").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_undo_names_the_newer_run_that_must_be_undone_first() -> anyhow::Result<()> {
     let shop = Shop::start().await?;
     let older = shop.apply()?;

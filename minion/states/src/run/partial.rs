@@ -9,6 +9,8 @@
 //! While the run is sealed for a reboot, the file has only an outline of these results.
 
 use crate::secrets::KnownSecrets;
+use crate::undo::journal::Journal;
+use crate::undo::run_dir;
 use crate::undo::unconfirmed::load_report;
 use saltern_modules::dir::MinionDataDir;
 use saltern_sls::run::FinishedState;
@@ -86,7 +88,7 @@ pub(super) fn discard_outline(data_dir: &Path, jid: JobId) {
 }
 
 /// Adds the saved results of the job `jid` to `outcome`, whose value is the message that says why
-/// the job ended early. Returns `outcome` as it is if no results were saved.
+/// the job ended early. Returns `outcome` as it is if there are neither results nor changes.
 ///
 /// The new value has the form of a state run. The message becomes the comment of a last, failed
 /// state. The report follows it if the host has undone the run.
@@ -102,7 +104,9 @@ pub fn with_partial_results(data_dir: &Path, jid: JobId, outcome: Outcome) -> Ou
         lines.filter_map(|line| Decoder::ANSWER.json::<Map>(&line).ok()).flatten().collect();
     let run_numbers = results.values().filter_map(|entry| entry["__run_num__"].as_u64());
     let run_number = run_numbers.max().map_or(0, |last| last + 1);
-    if results.is_empty() && report.is_none() {
+    let has_steps =
+        Journal::load(&run_dir(data_dir, jid)).is_ok_and(|journal| !journal.steps().is_empty());
+    if results.is_empty() && report.is_none() && !has_steps {
         return outcome;
     }
 
@@ -120,6 +124,9 @@ pub fn with_partial_results(data_dir: &Path, jid: JobId, outcome: Outcome) -> Ou
         "__run_num__": run_number,
     });
     results.insert("state_|-incomplete_|-The run ended early_|-apply".into(), entry);
+    if has_steps {
+        super::undo::mark_unreported_changes(&mut results);
+    }
     if let Some(report) = report {
         super::undo::add_report(&mut results, &report);
     }

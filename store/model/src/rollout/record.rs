@@ -258,6 +258,9 @@ pub struct Rollout {
     /// The minions that have undone their run of the plan by themselves. They have also failed.
     #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty", with = "bitmap")]
     pub undone: RoaringBitmap,
+    /// Those of [`Self::undone`] on which some changes stay.
+    #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty", with = "bitmap")]
+    pub partly_undone: RoaringBitmap,
     /// The minions that were offline at their turn, in their wave or in the rollback.
     #[serde(with = "bitmap")]
     pub absent: RoaringBitmap,
@@ -500,6 +503,7 @@ impl Rollout {
             jobs: Vec::new(),
             lost: RoaringBitmap::new(),
             undone: RoaringBitmap::new(),
+            partly_undone: RoaringBitmap::new(),
             absent: RoaringBitmap::new(),
             frozen: RoaringBitmap::new(),
             unchecked: RoaringBitmap::new(),
@@ -646,10 +650,11 @@ impl Rollout {
         (included & self.changed()) - behind
     }
 
-    /// Returns the minions that have undone the plan and have no step in the rollback. One with
-    /// steps still takes them, because they may repair what its undo has left.
+    /// Returns the minions that have undone all of the plan and have no step in the rollback. One
+    /// with steps still takes them, because they may repair what its undo has left.
     pub fn undone_without_steps(&self) -> RoaringBitmap {
-        self.spec.back_to.iter().fold(self.undone.clone(), |rest, step| rest - &step.minions)
+        let restored = &self.undone - &self.partly_undone;
+        self.spec.back_to.iter().fold(restored, |rest, step| rest - &step.minions)
     }
 
     /// Returns the job that the rollout waits for.

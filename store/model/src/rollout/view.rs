@@ -166,7 +166,7 @@ pub enum RolloutStatus {
     /// The rollout has stopped. The changed minions keep the change, unless they have undone it.
     Stopped,
     /// The rollout has stopped, and every changed minion has passed all steps of its rollback, or
-    /// has no steps and has undone the change.
+    /// has no steps and has undone the whole change.
     RolledBack,
     /// The rollout has stopped, and at least one changed minion lacks the earlier revision.
     RollbackFailed,

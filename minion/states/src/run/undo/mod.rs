@@ -33,8 +33,10 @@ use saltern_modules::FunctionOutput;
 use saltern_sls::compile::Low;
 use saltern_wire::freeze::RunSource;
 use saltern_wire::health_check::HEALTH_TAG;
-use saltern_wire::state_run::{REFUSED_PREFIX, fails_run};
-use saltern_wire::undo::{CONFIRM_KEYWORD, REPORT_KEY, UNDONE_TAG, UndoReport};
+use saltern_wire::state_run::{REFUSED_PREFIX, fails_run, shows_applied_change};
+use saltern_wire::undo::{
+    CONFIRM_KEYWORD, REPORT_KEY, UNDONE_TAG, UNREPORTED_CHANGES_KEY, UndoReport,
+};
 use saltern_wire::{JobId, LogicalTime, Map};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -183,10 +185,16 @@ impl Engine {
             Some(_) => Some("A state failed"),
         };
 
+        let has_unreported_changes =
+            returned.as_ref().is_some_and(|returned| !shows_applied_change(&returned.value))
+                && recording.has_steps();
         let was_cut_off = recording.verdict().is_err();
         let verdict = recording.conclude(self, ending, failure);
         let Some(returned) = returned else { return };
         let Some(results) = returned.value.as_object_mut() else { return };
+        if has_unreported_changes {
+            mark_unreported_changes(results);
+        }
         match verdict {
             Ok(None) => return,
             Ok(Some(report)) => {
@@ -216,6 +224,16 @@ pub(super) fn add_report(results: &mut Map, report: &UndoReport) {
     let mut entry = failed_entry(results, "undone", "The run was undone", &report.to_string());
     entry[REPORT_KEY] = json!(report);
     results.insert(UNDONE_TAG.into(), entry);
+}
+
+/// Tells the masters that an operator's undo of the run with these `results` must include the host.
+pub(super) fn mark_unreported_changes(results: &mut Map) {
+    // A terse return keeps its failures.
+    let position = results.values().position(fails_run).unwrap_or_default();
+    if let Some(entry) = results.values_mut().nth(position).and_then(|entry| entry.as_object_mut())
+    {
+        entry.insert(UNREPORTED_CHANGES_KEY.into(), true.into());
+    }
 }
 
 /// Returns a failed result that comes after all `results`.

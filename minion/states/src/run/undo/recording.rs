@@ -235,6 +235,11 @@ impl Recording {
         self.is_strict() && self.writer.lock().is_some()
     }
 
+    /// Returns whether an undo of the run would reverse or name anything.
+    pub(super) fn has_steps(&self) -> bool {
+        self.writer.lock().as_ref().is_some_and(|writer| !writer.journal().steps().is_empty())
+    }
+
     /// Returns the directory of the journal, and the resources whose changes it can undo. Returns
     /// `None` if there are none.
     pub(in crate::run) fn journaled_resources(&self) -> Option<(PathBuf, Vec<u64>)> {

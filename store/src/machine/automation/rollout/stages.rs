@@ -21,6 +21,7 @@ use crate::index::OpenJob;
 use crate::machine::automation::window;
 use crate::machine::automation::workflow::{self, CLUSTER_USER};
 use crate::machine::{Transaction, batch, freeze, job, names};
+use crate::returns::RunSummary;
 use crate::table;
 use roaring::RoaringBitmap;
 use saltern_model::reason::Reason;
@@ -86,9 +87,14 @@ pub(in crate::machine) fn record_last_results(
     Ok(())
 }
 
-/// Records that the minion `ordinal` has undone its run of the job `jid`, if that applies the plan
-/// of a rollout. The job may have closed, because a minion that was cut off can return late.
-pub(in crate::machine) fn record_undone(tx: &mut Transaction<'_>, jid: JobId, ordinal: Ordinal) {
+/// Records that the minion `ordinal` has undone its `run` of the job `jid`, if that applies the
+/// plan of a rollout. The job may have closed, because a minion that was cut off can return late.
+pub(in crate::machine) fn record_undone(
+    tx: &mut Transaction<'_>,
+    jid: JobId,
+    ordinal: Ordinal,
+    run: &RunSummary,
+) {
     let has_job = |rollout: &&Rollout| {
         rollout.jobs.iter().any(|job| job.jid == jid && job.purpose == JobPurpose::Apply)
     };
@@ -96,6 +102,9 @@ pub(in crate::machine) fn record_undone(tx: &mut Transaction<'_>, jid: JobId, or
     let Some(mut rollout) = owner else { return };
 
     rollout.undone.insert(ordinal.0);
+    if run.is_undo_partial {
+        rollout.partly_undone.insert(ordinal.0);
+    }
     store(tx, rollout);
 }
 
