@@ -68,6 +68,11 @@ impl HostProber {
         Ok(Baseline { jid, description, launch, is_daemon, service, units })
     }
 
+    /// Returns how the running agent was started, or `None` if there is none.
+    fn current_launch(&self) -> Option<Launch> {
+        Launch::of(find_agent(&self.data_dir)?, &self.data_dir).ok()
+    }
+
     /// Stores the baseline, and then sets up everything that it lists.
     async fn set_up(&self) -> Result<(), ProbeFailure> {
         let baseline = self.examine().await?;
@@ -93,8 +98,7 @@ impl HostProber {
         };
 
         // The run may have restarted the agent with other flags.
-        let agent = find_agent(&self.data_dir);
-        let launch = agent.and_then(|pid| Launch::of(pid, &self.data_dir).ok()).unwrap_or(launch);
+        let launch = self.current_launch().unwrap_or(launch);
         Question::Handshake(Box::new(description)).ask(&launch).await?;
 
         if let Some(service) = &service {
@@ -145,6 +149,13 @@ impl HostProber {
             steps = service.restore_file_state().await;
         }
 
+        let name = baseline.launch.program.display();
+        match program::restore_mode() {
+            Ok(false) => {}
+            Ok(true) => steps.push(Ok(format!("made {name} executable"))),
+            Err(error) => steps.push(Err(format!("{name}, because of an error ({error})"))),
+        }
+
         let mut on_disk = Question::Configuration.ask(&baseline.launch).await;
         if on_disk.is_err() {
             // If this program accepts the configuration, the run has broken the installed one.
@@ -160,7 +171,13 @@ impl HostProber {
         let is_running = self.wait_for_agent(SELF_START_TIMEOUT, None).await;
         let started_with = RestartMarker::of(&self.data_dir).read();
         let is_outdated = started_with.is_some_and(|digest| digest != on_disk.digest);
-        if is_running && !is_outdated {
+
+        // An agent with another configuration file does not find the run, and leaves no marker.
+        let has_other_settings = baseline.service.is_some()
+            && self
+                .current_launch()
+                .is_some_and(|launch| !launch.has_settings_of(&baseline.launch));
+        if is_running && !is_outdated && !has_other_settings {
             return steps;
         }
 

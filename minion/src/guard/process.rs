@@ -58,6 +58,11 @@ impl Launch {
         examine().map_err(|error| format!("cannot examine the minion's process {pid}: {error}"))
     }
 
+    /// Returns whether `other` has the same flags and variables.
+    pub(super) fn has_settings_of(&self, other: &Self) -> bool {
+        self.flags == other.flags && self.variables == other.variables
+    }
+
     /// Returns a command that runs `subcommand` of the installed program with the agent's settings.
     pub(super) fn command(&self, subcommand: &str) -> Command {
         let mut command = Command::new(&self.program);

@@ -1,6 +1,6 @@
 //! Keeps a run from taking away the program that has to undo it.
 //!
-//! Neither function costs a copy in advance. A guard that is running is itself a working program,
+//! None of this costs a copy in advance. A guard that is running is itself a working program,
 //! and one that starts later runs from a second name of the installed file.
 
 use saltern_states::upgrade::OWN_PROGRAM;
@@ -10,6 +10,9 @@ use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+
+/// The mode of a restored program.
+const MODE: u32 = 0o755;
 
 /// Returns the path at which [`add_spare`] keeps `program` for the run `jid`. It is beside that
 /// file, so it is on the same file system, from which systemd may start programs.
@@ -30,13 +33,24 @@ pub(super) fn add_spare(program: &Path, spare: &Path) -> PathBuf {
     }
 }
 
+/// Makes the program of this process executable again. Returns `false` if it still was.
+///
+/// A new file would not do, because the agent starts its jobs from the file that it runs.
+pub(super) fn restore_mode() -> io::Result<bool> {
+    let is_broken = fs::metadata(OWN_PROGRAM)?.permissions().mode() & 0o100 == 0;
+    if is_broken {
+        fs::set_permissions(OWN_PROGRAM, Permissions::from_mode(MODE))?;
+    }
+    Ok(is_broken)
+}
+
 /// Installs the program of this process as `program`. Returns the path that the replaced file has
 /// now, if there was one.
 pub(super) fn reinstall(program: &Path) -> io::Result<Option<PathBuf>> {
     let mut file =
         AtomicFile::named(&sibling(program, "new"), 0o700).map_err(ReplaceError::with_path)?;
     io::copy(&mut File::open(OWN_PROGRAM)?, file.file())?;
-    file.file().set_permissions(Permissions::from_mode(0o755))?;
+    file.file().set_permissions(Permissions::from_mode(MODE))?;
 
     let replaced = program.symlink_metadata().is_ok().then(|| sibling(program, "replaced"));
     if let Some(replaced) = &replaced {

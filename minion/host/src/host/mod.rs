@@ -21,7 +21,7 @@ pub use fetch::Fetched;
 pub use fetch::{Source, without_password};
 pub use read::cannot;
 pub use tree::{BinarySource, NoTree, Template, Tree, TreeEntry};
-pub use write::{CACHE_DIR, Permissions, cache_dir, set_cache_dir};
+pub use write::{ACCESS_ACL, CACHE_DIR, Permissions, cache_dir, set_cache_dir};
 
 use crate::limit::Layer;
 use crate::process::{self, LiveTarget, Program, ProgramOutput};

@@ -42,6 +42,9 @@ pub fn set_cache_dir(dir: &Path) {
 /// names.
 const XATTR_BYTES_MAX: usize = 64 * 1024;
 
+/// The name of the extended attribute that holds a file's POSIX ACL.
+pub const ACCESS_ACL: &str = "system.posix_acl_access";
+
 /// The owner, group and mode to give a file. A field that is `None` stays unchanged, or gets the
 /// default for a new file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -208,6 +211,24 @@ impl HostMut {
         content: &mut dyn Read,
         permissions: Permissions,
     ) -> Result<(), FunctionError> {
+        self.replace_with_attributes(path, content, permissions, |old, new| {
+            if let Some(old) = old {
+                copy_attributes(old, new);
+            }
+            Ok(())
+        })
+    }
+
+    /// Acts and fails like [`Self::replace`], but copies no extended attributes from the old file.
+    /// Instead, `set_attributes` gets the old file, if there is one, and the new one while that is
+    /// still private.
+    pub fn replace_with_attributes(
+        &self,
+        path: &Path,
+        content: &mut dyn Read,
+        permissions: Permissions,
+        set_attributes: impl FnOnce(Option<&ResolvedPath<'_>>, &File) -> io::Result<()>,
+    ) -> Result<(), FunctionError> {
         let old = self.symlink_metadata(path)?.filter(|old| !old.is_symlink());
         if old.as_ref().is_some_and(|old| !old.is_file()) {
             return Err(cannot("write", path)("not a regular file"));
@@ -234,9 +255,7 @@ impl HostMut {
             // Set the mode last, so that the file stays private until its owner and ACL are in
             // place.
             Permissions { mode: None, ..permissions }.apply(&file)?;
-            if old.is_some() {
-                copy_attributes(location, &file);
-            }
+            set_attributes(old.is_some().then_some(location), &file)?;
 
             permissions.apply(&file)?;
             file.sync_all()?;
@@ -460,7 +479,7 @@ fn overwrite(
 fn copy_attributes(old: &ResolvedPath<'_>, new: &File) {
     // Remove the ACL that the new file inherited from its directory. The old file may not have had
     // one.
-    let _ = rustix::fs::fremovexattr(new, "system.posix_acl_access");
+    let _ = rustix::fs::fremovexattr(new, ACCESS_ACL);
     let Ok(old) = old.open(OFlags::RDONLY) else { return };
 
     let mut names = vec![0u8; XATTR_BYTES_MAX];
@@ -471,7 +490,51 @@ fn copy_attributes(old: &ResolvedPath<'_>, new: &File) {
     };
     for name in names[..len].split(|byte| *byte == 0).filter(should_copy) {
         if let Ok(len) = rustix::fs::fgetxattr(&old, name, &mut value[..]) {
+            if name == ACCESS_ACL.as_bytes() {
+                suspend_acl(&mut value[..len]);
+            }
             let _ = rustix::fs::fsetxattr(new, name, &value[..len], XattrFlags::empty());
         }
+    }
+}
+
+/// Clears the mask and the entry for others in `acl`, so that it admits only the owner until the
+/// mode sets both again. A user could otherwise open a new file that its mode will forbid.
+///
+/// The format is that of Linux's `posix_acl_xattr.h`: a header of four bytes, and entries with a
+/// tag and permissions of two bytes each and an id of four, all little-endian.
+fn suspend_acl(acl: &mut [u8]) {
+    const MASK: u16 = 0x10;
+    const OTHER: u16 = 0x20;
+
+    for entry in acl.get_mut(4..).unwrap_or_default().chunks_exact_mut(8) {
+        if matches!(u16::from_le_bytes([entry[0], entry[1]]), MASK | OTHER) {
+            entry[2..4].fill(0);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_suspended_acl_keeps_a_file_private_until_the_mode_is_set() {
+        // The owner, the user 7, the group, the mask and others may all read and write.
+        let mut acl = vec![2, 0, 0, 0];
+        for tag in [0x01, 0x02, 0x04, 0x10, 0x20] {
+            acl.extend([tag, 0, 6, 0]);
+            acl.extend(if tag == 0x02 { 7 } else { u32::MAX }.to_le_bytes());
+        }
+        let mut copy = acl.clone();
+        let file = tempfile::tempfile().unwrap();
+
+        suspend_acl(&mut copy);
+        rustix::fs::fsetxattr(&file, ACCESS_ACL, &copy, XattrFlags::empty()).unwrap();
+        assert_eq!(file.metadata().unwrap().mode() & 0o777, 0o600);
+
+        Permissions::mode(0o666).apply(&file).unwrap();
+        rustix::fs::fgetxattr(&file, ACCESS_ACL, &mut copy[..]).unwrap();
+        assert_eq!(copy, acl);
     }
 }

@@ -159,6 +159,11 @@ impl Journal {
                     known.state = state;
                 }
             }
+            Record::Final { path, reason } => {
+                let Some(known) = self.paths.get_mut(&path) else { return };
+                known.backup = Backup::Missing(reason);
+                known.after = None;
+            }
             Record::After { path, snapshot } => {
                 self.paths.entry(path).and_modify(|known| known.after = Some(snapshot));
             }

@@ -39,6 +39,12 @@ pub(crate) enum Record {
         #[serde(with = "path_bytes")]
         path: PathBuf,
     },
+    /// A recorded path must stay as the run leaves it, although the journal has its former content.
+    Final {
+        #[serde(with = "path_bytes")]
+        path: PathBuf,
+        reason: String,
+    },
     /// The run has left a path like this.
     After {
         #[serde(with = "path_bytes")]

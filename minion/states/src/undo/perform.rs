@@ -13,8 +13,8 @@ use super::steps::{Action, Step};
 use super::writer::{TOO_LARGE, Writer, has_secret};
 use super::{StepOutcome, create_private_dir, run_dir};
 use crate::secrets::KnownSecrets;
-use rustix::fs::OFlags;
-use saltern_modules::paths::ResolvedPath;
+use rustix::fs::{OFlags, syncfs};
+use saltern_modules::paths::{LastLink, ResolvedPath};
 use saltern_modules::undo::{CallKind, Reversal, UndoPhase, unified_diff};
 use saltern_modules::{FunctionError, Host, HostMut, Invocation, find_state};
 use saltern_system::disk::SystemDisk;
@@ -79,6 +79,7 @@ impl<'a> AutomaticUndo<'a> {
             if let (Action::Call(position), Ok(_), Some(writer)) =
                 (&step.action, &result, &mut writer)
             {
+                sync_configuration(self.host);
                 writer.add(Record::Called { position: *position, by: self.jid });
                 drop(writer.sync());
             }
@@ -344,6 +345,7 @@ impl OperatorUndo {
 
         if let Some(by) = by {
             make_call(host, &self.journal, call)?;
+            sync_configuration(host);
             self.note(Record::Called { position, by });
         }
 
@@ -383,6 +385,14 @@ pub(super) fn pending_change(
     Ok(Some(current))
 }
 
+/// Syncs the file system of `/etc`. Programs such as `cp` and `systemctl` do not sync what they
+/// write, so call this before recording that their work is done.
+pub(crate) fn sync_configuration(host: &Host) {
+    if let Ok(etc) = host.resolver().locate(Path::new("/etc"), LastLink::Follow) {
+        drop(etc.open(OFlags::DIRECTORY).map(syncfs));
+    }
+}
+
 /// Replaces `current`, which is at `path`, with what was there before the run.
 fn write_back(
     host: &HostMut,
@@ -409,7 +419,12 @@ fn write_back(
         match kind {
             Kind::Directory => host.change_at("create", path, ResolvedPath::create_directory),
             Kind::Link(target) => host.symlink(path, target),
-            Kind::File(_) => host.replace(path, &mut &content[..], attributes.permissions()),
+            Kind::File(_) => host.replace_with_attributes(
+                path,
+                &mut &content[..],
+                attributes.permissions(),
+                |_, new| attributes.restore_acl(new),
+            ),
             Kind::Absent | Kind::BehindLink | Kind::Special => Ok(()),
         }
     };
@@ -423,7 +438,11 @@ fn write_back(
         if known.before.exists() {
             known.before.apply_attributes(location)?;
         }
+
         // A power cut must not bring the change back. Some file systems cannot sync a directory.
+        if matches!(kind, Kind::File(_) | Kind::Directory) {
+            drop(location.open(OFlags::RDONLY).and_then(|file| file.sync_all()));
+        }
         drop(location.sibling(".").open(OFlags::DIRECTORY).and_then(|dir| dir.sync_all()));
         Ok(())
     };

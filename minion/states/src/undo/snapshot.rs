@@ -2,8 +2,9 @@
 //! its old time, systemd would not notice that a unit file is back.
 
 use rustix::fs::{OFlags, XattrFlags};
+use rustix::io::Errno;
 use saltern_modules::Host;
-use saltern_modules::host::Permissions;
+use saltern_modules::host::{ACCESS_ACL, Permissions};
 use saltern_modules::paths::{LastLink, ResolvedPath, UnsafePathError, none_if_missing};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -194,6 +195,20 @@ impl Attributes {
 
     pub(super) fn permissions(&self) -> Permissions {
         Permissions { uid: Some(self.uid), gid: Some(self.gid), mode: Some(self.mode) }
+    }
+
+    /// Gives the new and still private `file` its former ACL, in place of one that it has inherited
+    /// from its directory. No other ACL may ever apply to the former content.
+    pub(super) fn restore_acl(&self, file: &File) -> io::Result<()> {
+        let acl = self.extended.iter().find(|(name, _)| name.as_slice() == ACCESS_ACL.as_bytes());
+        let restored = match acl {
+            Some((_, acl)) => rustix::fs::fsetxattr(file, ACCESS_ACL, acl, XattrFlags::empty()),
+            None => rustix::fs::fremovexattr(file, ACCESS_ACL),
+        };
+        match restored {
+            Ok(()) | Err(Errno::NODATA | Errno::NOTSUP) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Gives these attributes to the file at `path`, which is open as `handle`.

@@ -34,6 +34,9 @@ pub(crate) struct Unconfirmed {
     pub period: Duration,
     pub undo_on_failure: bool,
     pub stage: Stage,
+    /// Whether a step of the journal has failed, so that an operator may need all of its copies.
+    #[serde(default)]
+    pub has_failed_step: bool,
     /// The account of the stages that are over.
     pub report: UndoReport,
 }

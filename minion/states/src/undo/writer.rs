@@ -30,8 +30,8 @@ const SMALL_FILE_BYTES_MAX: u64 = 256 << 10;
 /// The maximum number of paths that are recorded for one state. An undo has a result for each.
 const PATHS_MAX: usize = 10_000;
 
-/// The number of paths after which a state that walks a directory is synced only at its end. A sync
-/// for each file would make a recursive change of the owner a hundred times slower.
+/// The number of paths after which a state's changes of attributes are synced only at its end. A
+/// sync for each file would make a recursive change of the owner a hundred times slower.
 const SYNCED_PATHS_MAX: usize = 64;
 
 /// The reason why a large file or directory cannot be undone.
@@ -142,7 +142,7 @@ impl Writer {
     /// state's records may be incomplete.
     pub(crate) fn sync_change(&mut self, state: usize, extent: Extent) -> io::Result<()> {
         let known = &self.journal.states[state];
-        if extent != Extent::Content && known.step_count > SYNCED_PATHS_MAX {
+        if extent == Extent::Attributes && known.step_count > SYNCED_PATHS_MAX {
             if known.is_unsynced {
                 return self.write();
             }

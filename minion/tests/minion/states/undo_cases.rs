@@ -178,6 +178,17 @@ fn set_id_bits_return_only_with_the_former_content() {
 }
 
 #[test]
+fn a_moved_directory_without_a_copy_is_not_overwritten_with_the_former_one() {
+    let prepare = "mkdir d e; echo new > d/f; echo old > e/f; cd d; seq 10001 | xargs touch";
+    let sls = "one:\n  file.rename: [name: {tmp}/e, source: {tmp}/d, force: true]\n";
+
+    let trip = RoundTrip::run(prepare, &json!({"sls": ["a"], "files": {"a.sls": sls}}));
+
+    assert!(trip.remaining.iter().any(|path| path.ends_with("e/f")), "{:#?}", trip.undone);
+    assert!(trip.not_undone().contains(&"one"), "{:#?}", trip.undone);
+}
+
+#[test]
 fn variables_of_the_run_leave_nothing_to_undo() {
     let trip = RoundTrip::of_state("environ.setenv: [name: A, value: b]");
 

@@ -127,6 +127,16 @@ tests_in_network! {
         ..Case::new("sandbox-by-command", "restarted the minion")
     }.check();
 
+    an_agent_with_another_configuration_file_is_restarted:
+        Case::new("other-configuration", "restarted the minion").check();
+
+    a_program_that_is_no_longer_executable_is_repaired: Case {
+        setup: "cp --remove-destination /opt/saltern-minion /usr/bin
+            systemctl restart saltern-minion",
+        not_undone: &["forbid-program"],
+        ..Case::new("program-mode", "executable")
+    }.check();
+
     a_program_that_a_command_has_broken_is_restored: Case {
         not_undone: &["break-program"],
         ..Case::new("program-by-command", "restored /usr/bin/saltern-minion")

@@ -146,8 +146,12 @@ impl AppliedRecord {
     /// Saves the records of `resources` for [`restore_applied`], beside the undo journal in
     /// `journal_dir`. A write error is only logged.
     pub(super) fn save_for_undo(&self, journal_dir: &Path, resources: &[Digest]) {
-        let former: FormerResources =
-            resources.iter().map(|digest| (*digest, self.resources.get(digest).cloned())).collect();
+        // The part of the run before a reboot has already changed the records of its resources.
+        let mut former = load_former(journal_dir);
+        for digest in resources {
+            former.entry(*digest).or_insert_with(|| self.resources.get(digest).cloned());
+        }
+
         let content = rmp_serde::to_vec(&former).map_err(io::Error::other);
         if let Err(error) =
             content.and_then(|bytes| SystemDisk.replace(&journal_dir.join(FILE), &bytes))
@@ -277,10 +281,7 @@ pub(in crate::run) fn restore_applied(
     resources: impl Iterator<Item = Digest>,
     done_key: Option<Digest>,
 ) {
-    // Without this file, the run has ended before it could change the record.
-    let bytes = std::fs::read(journal_dir.join(FILE)).unwrap_or_default();
-    let former: FormerResources = Decoder::RECORD.msgpack(&bytes).unwrap_or_default();
-
+    let former = load_former(journal_dir);
     AppliedRecord::update(data_dir, |applied| {
         for digest in resources {
             match former.get(&digest) {
@@ -291,6 +292,13 @@ pub(in crate::run) fn restore_applied(
         }
         applied.jobs.retain(|subject, _| Some(*subject) != done_key);
     });
+}
+
+/// Returns the records that were saved beside the undo journal in `journal_dir`. There are none
+/// until the run changes the record of applied states.
+fn load_former(journal_dir: &Path) -> FormerResources {
+    let bytes = std::fs::read(journal_dir.join(FILE)).unwrap_or_default();
+    Decoder::RECORD.msgpack(&bytes).unwrap_or_default()
 }
 
 /// Returns the digest that identifies the resource that `state` manages.

@@ -11,13 +11,11 @@ use crate::secrets::KnownSecrets;
 use crate::undo::contact::{Contact, PROBE_INTERVAL, spread};
 use crate::undo::holds::{self, Hold};
 use crate::undo::journal::{Journal, Record};
-use crate::undo::perform::AutomaticUndo;
+use crate::undo::perform::{AutomaticUndo, sync_configuration};
 use crate::undo::unconfirmed::{GuardLock, Stage, Unconfirmed, store_report};
 use crate::undo::writer::Writer;
 use crate::undo::{ProbeFailure, Prober, StepOutcome, baseline, prune, run_dir};
-use rustix::fs::{OFlags, syncfs};
 use saltern_modules::job_processes::{job_runs, kill_job_processes};
-use saltern_modules::paths::LastLink;
 use saltern_modules::{Context, Host, HostMut, NoTree};
 use saltern_sls::secrets::Secrets;
 use saltern_wire::time::human;
@@ -121,6 +119,7 @@ impl Guard {
             period,
             undo_on_failure,
             stage: Stage::Starting,
+            has_failed_step: false,
             report: UndoReport::default(),
         };
         run.store(data_dir)?;
@@ -160,7 +159,9 @@ impl Guard {
     }
 
     /// Lets the host keep the run's changes.
-    pub(super) fn confirm(self, prober: &dyn Prober) -> io::Result<()> {
+    pub(super) fn confirm(self, host: &Host, prober: &dyn Prober) -> io::Result<()> {
+        // After a power cut, no guard would repair a file that was only half written.
+        sync_configuration(host);
         fault_point!("guard.confirm.before");
         self.finish(prober)
     }
@@ -235,7 +236,7 @@ impl Guard {
             Hold { jid, sls, revisions: Default::default(), period: Some(period) },
         );
 
-        self.confirm(prober)?;
+        self.confirm(host, prober)?;
         let writer = Writer::open(&run_dir(&data_dir, jid));
         close_journal(host, &data_dir, writer, &KnownSecrets::load(&data_dir));
         Ok(())
@@ -247,9 +248,9 @@ impl Guard {
         tracing::warn!(%jid, cause = self.run.report.cause, "undoing a guarded run");
         drop(PendingReboot::discard(&self.data_dir, jid));
 
-        let mut has_failed = false;
         loop {
-            let outcomes = self.perform_stage(host, prober, &mut has_failed);
+            let outcomes = self.perform_stage(host, prober);
+            sync_configuration(host);
             let has_acted = outcomes.iter().any(Result::is_ok);
             add_outcomes(&self.data_dir, &mut self.run.report, outcomes);
 
@@ -277,33 +278,24 @@ impl Guard {
             }
         }
 
-        // Programs such as systemctl do not sync what they have put back.
-        if let Ok(etc) = host.resolver().locate(Path::new("/etc"), LastLink::Follow) {
-            drop(etc.open(OFlags::DIRECTORY).map(syncfs));
-        }
-
         let report = self.run.report.clone();
         tracing::warn!(%jid, "{report}");
         store_report(&self.data_dir, jid, &report);
         fault_point!("guard.report.after");
 
         let data_dir = self.data_dir.clone();
+        let has_failed = self.run.has_failed_step;
         self.finish(prober)?;
         close_undone_journal(host, &data_dir, jid, has_failed);
         Ok(report)
     }
 
-    /// Performs the current stage. Sets `has_failed` if a step of the journal fails.
-    fn perform_stage(
-        &self,
-        host: &HostMut,
-        prober: &dyn Prober,
-        has_failed: &mut bool,
-    ) -> Vec<StepOutcome> {
+    /// Performs the current stage.
+    fn perform_stage(&mut self, host: &HostMut, prober: &dyn Prober) -> Vec<StepOutcome> {
         let Unconfirmed { jid, period, .. } = self.run;
         let mut outcomes = match self.run.stage {
             Stage::Starting | Stage::Changing | Stage::Journal => {
-                undo_journal(host, &self.data_dir, jid, Some(period), has_failed)
+                undo_journal(host, &self.data_dir, jid, Some(period), &mut self.run.has_failed_step)
             }
             Stage::EssentialFiles => baseline::restore_files(host, &self.data_dir, jid),
             Stage::Network => {

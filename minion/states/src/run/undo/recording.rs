@@ -340,7 +340,7 @@ impl Recording {
                 drop(writer);
                 return guard.undo(&host, &*prober, cause).map(Some);
             }
-            guard.confirm(&*prober)?;
+            guard.confirm(&host, &*prober)?;
         } else if let Some(cause) = cause.filter(|_| !ending.is_signalled()) {
             drop(writer);
             return Ok(Some(undo_unguarded(&host, &self.data_dir, self.jid, cause)));
@@ -599,6 +599,11 @@ impl StateRecording {
                     .get_or_init(|| format!("This change cannot be undone, because {reason}"));
                 for location in locations {
                     writer.add_unsaved(state, location.path(), reason.clone());
+                }
+
+                // Restoring the former files would overwrite the only copy of the moved ones.
+                if let Intent::Rename { to, .. } = intent {
+                    writer.add(Record::Final { path: to.path().into(), reason });
                 }
             }
             Err(error) => return Err(error),
