@@ -7,6 +7,12 @@ use saltern_wire::Decoder;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
+/// The programs that move addresses between hosts.
+const FAILOVER_PROGRAMS: [&str; 2] = ["keepalived", "pacemakerd"];
+
+/// The reason why an address that one of them may manage is left as it is.
+const MAY_FLOAT: &str = "it may have moved between hosts; check keepalived or Pacemaker";
+
 /// An interface, as `ip -json address` lists it.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -31,6 +37,21 @@ pub(super) struct Interface {
 impl Interface {
     fn is_up(&self) -> bool {
         self.flags.iter().any(|flag| flag == "UP")
+    }
+
+    fn uses_arp(&self) -> bool {
+        !self.flags.iter().any(|flag| flag == "NOARP")
+    }
+
+    /// Returns whether `address` could be one that a failover program has added here.
+    fn is_additional(&self, address: &Address) -> bool {
+        let is_single = address.prefixlen == if address.family == "inet" { 32 } else { 128 };
+        let has_main_address = self.addresses.iter().any(|other| {
+            other.family == address.family
+                && other.scope == "global"
+                && (other.dynamic || other.prefixlen < address.prefixlen)
+        });
+        !address.dynamic && (address.secondary || (is_single && has_main_address))
     }
 
     fn has(&self, address: &Address) -> bool {
@@ -62,6 +83,7 @@ struct Address {
     label: Option<String>,
     metric: Option<u32>,
     noprefixroute: bool,
+    secondary: bool,
     dynamic: bool,
     temporary: bool,
     tentative: bool,
@@ -167,6 +189,11 @@ pub(super) fn read(host: &Host) -> Listing<Vec<Interface>> {
         .map_err(|error| format!("the output of `ip -json address` is invalid: {error}"))
 }
 
+/// Returns whether `host` may share floating addresses with other hosts.
+pub(super) fn has_failover(host: &Host) -> bool {
+    FAILOVER_PROGRAMS.iter().any(|program| host.has_tool(program))
+}
+
 /// Gives renamed interfaces their former names, and leaves them down.
 pub(super) fn restore_names(links: Interfaces<'_>) -> Vec<Step> {
     let gone = links.saved.iter().filter(|link| !link.mac.is_empty() && !links.exists(&link.name));
@@ -204,7 +231,7 @@ pub(super) fn restore_masters(links: Interfaces<'_>) -> Vec<Step> {
         .collect()
 }
 
-/// Restores each interface's MTU and MAC address, and whether it is up.
+/// Restores each interface's MTU and MAC address, and whether it uses ARP and is up.
 pub(super) fn restore_links(links: Interfaces<'_>) -> Vec<Step> {
     let mut steps = Vec::new();
     for (saved, current) in links.pairs() {
@@ -221,6 +248,9 @@ pub(super) fn restore_links(links: Interfaces<'_>) -> Vec<Step> {
         if saved.mac != current.mac && !links.is_master(name) {
             set(format!("address {}", saved.mac));
         }
+        if saved.uses_arp() != current.uses_arp() {
+            set(if saved.uses_arp() { "arp on" } else { "arp off" }.into());
+        }
         if saved.is_up() != current.is_up() {
             set(if saved.is_up() { "up" } else { "down" }.into());
         }
@@ -228,16 +258,20 @@ pub(super) fn restore_links(links: Interfaces<'_>) -> Vec<Step> {
     steps
 }
 
-/// Removes the static addresses that are new.
-pub(super) fn remove_addresses(links: Interfaces<'_>) -> Vec<Step> {
+/// Removes the static addresses that are new. With `has_failover`, additional ones are only named.
+pub(super) fn remove_addresses(links: Interfaces<'_>, has_failover: bool) -> Vec<Step> {
     let mut steps = Vec::new();
     for (saved, current) in links.pairs() {
         // Secondary addresses are listed last, and would vanish with their primary one.
         for address in current.addresses.iter().rev() {
             if !saved.has(address) && !address.dynamic && !address.is_ipv6_link_local() {
                 let id = format!("{} dev {}", address.id(), saved.name);
-                let step = Step::new("removed", format!("the address {id}"));
-                steps.push(step.run("ip address del", id));
+                let subject = format!("the address {id}");
+                steps.push(if has_failover && current.is_additional(address) {
+                    Step::impossible(subject, MAY_FLOAT)
+                } else {
+                    Step::new("removed", subject).run("ip address del", id)
+                });
             }
         }
     }
@@ -245,8 +279,13 @@ pub(super) fn remove_addresses(links: Interfaces<'_>) -> Vec<Step> {
 }
 
 /// Adds the missing addresses. A leased address returns only for the rest of its lifetime, and
-/// only if no other has replaced it, because it might otherwise belong to another host.
-pub(super) fn add_addresses(links: Interfaces<'_>, age_seconds: u64) -> Vec<Step> {
+/// only if no other has replaced it, because it might otherwise belong to another host. With
+/// `has_failover`, so might an additional address, which is only named.
+pub(super) fn add_addresses(
+    links: Interfaces<'_>,
+    age_seconds: u64,
+    has_failover: bool,
+) -> Vec<Step> {
     let mut steps = Vec::new();
     for (saved, current) in links.pairs() {
         for address in saved.addresses.iter().filter(|address| !current.has(address)) {
@@ -261,6 +300,10 @@ pub(super) fn add_addresses(links: Interfaces<'_>, age_seconds: u64) -> Vec<Step
 
             let id = format!("{} dev {}", address.id(), saved.name);
             let subject = format!("the address {id}");
+            if has_failover && saved.is_additional(address) {
+                steps.push(Step::impossible(subject, MAY_FLOAT));
+                continue;
+            }
             if address.dynamic && address.valid_life_time <= age_seconds {
                 steps.push(Step::impossible(subject, "its lease has expired"));
                 continue;

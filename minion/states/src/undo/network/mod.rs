@@ -50,6 +50,7 @@ impl SavedNetwork {
             ipsets: ipsets::read(host),
             manager_times: managers::change_times(host),
             nftables: nftables::read(host),
+            is_nftables_unknown: nftables::is_unknown(host),
             iptables: iptables::VARIANTS.map(|variant| variant.read(host)),
         }))
     }
@@ -74,10 +75,15 @@ impl SavedNetwork {
         outcomes.extend(sysctl::restore(host, &saved.sysctls));
 
         let age_seconds = unix_seconds(host).saturating_sub(saved.unix_seconds);
-        outcomes.extend(saved.restore_interfaces(host, interfaces::remove_addresses));
+        let has_failover = interfaces::has_failover(host);
         outcomes.extend(
-            saved.restore_interfaces(host, |links| interfaces::add_addresses(links, age_seconds)),
+            saved.restore_interfaces(host, |links| {
+                interfaces::remove_addresses(links, has_failover)
+            }),
         );
+        outcomes.extend(saved.restore_interfaces(host, |links| {
+            interfaces::add_addresses(links, age_seconds, has_failover)
+        }));
 
         match (&saved.interfaces, &interfaces::read(host)) {
             (Ok(before), Ok(current)) => {
@@ -114,6 +120,8 @@ struct Snapshot {
     ipsets: Listing,
     manager_times: managers::ChangeTimes,
     nftables: Listing,
+    /// Whether there may have been tables that `nftables` lacks.
+    is_nftables_unknown: bool,
     /// One listing for each of [`iptables::VARIANTS`].
     iptables: [Listing; 4],
 }
@@ -204,13 +212,17 @@ impl Snapshot {
         }
 
         let listed = nftables::read(host);
-        outcomes.extend(restore_part(
+        let replaced = restore_part(
             host,
             "the nftables ruleset",
             &self.nftables,
             &listed,
             |saved, current| nftables::restore(saved, current, &iptables_tables),
-        ));
+        );
+        if self.is_nftables_unknown && replaced.iter().any(Result::is_ok) {
+            outcomes.push(Err(nftables::UNKNOWN_TABLES.into()));
+        }
+        outcomes.extend(replaced);
         outcomes
     }
 }

@@ -5,6 +5,15 @@ use super::step::{Listing, Step, is_unloaded_module, list};
 use saltern_modules::Host;
 use std::collections::BTreeMap;
 
+/// The line of a report after tables were removed from a ruleset that [was unknown](is_unknown).
+pub(super) const UNKNOWN_TABLES: &str = "any nftables tables from before the run, because `nft` \
+    was not installed to save them; restart the programs that need the removed tables";
+
+/// Returns whether `host` may have tables that [`read`] cannot list, such as those of a container.
+pub(super) fn is_unknown(host: &Host) -> bool {
+    !host.has_tool("nft") && !is_unloaded_module(host, "nf_tables")
+}
+
 /// Lists the ruleset without its counters. The ruleset of a host without `nft` counts as empty, so
 /// that a firewall which the run installs is removed.
 pub(super) fn read(host: &Host) -> Listing {

@@ -122,6 +122,30 @@ fn interfaces_addresses_and_routes_are_restored() {
 }
 
 #[test]
+fn arp_is_switched_on_again() {
+    in_namespace("ip link add type veth", NETWORK, |host| {
+        assert_repairs(host, "ip link show e0 | sed -n /NOARP/p", "ip link set e0 arp off");
+    });
+}
+
+#[test]
+fn a_host_with_failover_neither_takes_nor_drops_a_floating_address() {
+    in_namespace("ip link add type veth", "ip link add e0 type veth", |host| {
+        sh("for last in 2/24 100/24 101/32; do ip address add 10.0.0.$last dev e0; done");
+        let saved = interfaces::read(host).unwrap();
+        sh("ip address flush e0; for last in 3/24 102/32; do ip a add 10.0.0.$last dev e0; done");
+        let links = Interfaces { saved: &saved, current: &interfaces::read(host).unwrap() };
+
+        let has_failover = true;
+        let removals = commands(interfaces::remove_addresses(links, has_failover));
+        let additions = commands(interfaces::add_addresses(links, 0, has_failover));
+
+        assert_eq!(removals, ["ip address del 10.0.0.3/24 dev e0"]);
+        assert_eq!(additions, ["ip address replace 10.0.0.2/24 dev e0 scope global label e0"]);
+    });
+}
+
+#[test]
 fn a_new_interface_loses_its_routes_but_keeps_its_address() {
     in_namespace("ip link add type veth", NETWORK, |host| {
         let damage = "ip link add vpn up type veth; ip address add 10.0.0.5/25 dev vpn
@@ -254,7 +278,8 @@ fn a_lease_returns_unless_it_has_expired_or_was_replaced() {
     let add = |current, age_seconds| {
         let links =
             Interfaces { saved: &leased("e0", &["10.0.0.2"]), current: &leased("e0", current) };
-        commands(interfaces::add_addresses(links, age_seconds))
+        let has_failover = true;
+        commands(interfaces::add_addresses(links, age_seconds, has_failover))
     };
 
     let expected = "ip address replace 10.0.0.2/8 dev e0 scope global valid_lft 70 preferred_lft 0";
