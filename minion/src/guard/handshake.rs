@@ -7,6 +7,7 @@
 //! and the earlier ones continue. A probe thus usually costs one handshake, and silent masters do
 //! not use up its time.
 
+use super::{caches, process};
 use crate::config::Config;
 use crate::dir::MinionDataDir;
 use crate::trust::{MasterListing, Trust};
@@ -43,6 +44,9 @@ const HEAD_STARTS_TOTAL: Duration = Duration::from_secs(2);
 /// The timeout for resolving the masters' names outside of a handshake.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The name of a master's process.
+const MASTER_PROGRAM: &str = "saltern-master";
+
 /// The master on this host, in a cluster that has masters on other hosts too. Such a host can be
 /// cut off from the cluster and still reach a master.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -54,8 +58,8 @@ pub struct OwnMaster {
 }
 
 impl OwnMaster {
-    /// Returns the master whose mesh address belongs to this host. Call this before the first
-    /// change. It takes at most two seconds longer than a probe.
+    /// Returns the master whose mesh address belongs to this host, or else the one that answers at
+    /// a local address of the configuration. Call this before the first change.
     ///
     /// Returns `None` if this host has no such master or several, if no other master is active, or
     /// if the master list cannot be read.
@@ -63,7 +67,14 @@ impl OwnMaster {
         let probe = Probe::load(config, io, None).ok()?;
         let masters: Vec<&MasterRecord> = probe.trust.masters().collect();
         let lookups = masters.iter().map(|master| is_on_this_host(&master.endpoints.mesh));
-        let is_local = join_all(lookups).await;
+        let mut is_local = join_all(lookups).await;
+
+        // Behind NAT, no advertised address is local. Without a master's process, a local address
+        // belongs to a proxy.
+        if !is_local.contains(&true) && process::is_running(MASTER_PROGRAM) {
+            let answering = timeout(PROBE_TIMEOUT, probe.find_local_master()).await.ok().flatten();
+            is_local = masters.iter().map(|master| Some(master.id) == answering).collect();
+        }
 
         let id = sole_local_master(&masters, &is_local)?;
         Some(Self::examine(id, probe).await)
@@ -102,12 +113,16 @@ pub async fn handshake(
     }
 }
 
-/// Returns the IP addresses of all masters that [`handshake`] would try, as far as their names
-/// resolve in time.
-pub(super) async fn master_addresses(config: &Config, io: &Io) -> BTreeSet<IpAddr> {
-    let Ok(probe) = Probe::load(config, io, None) else { return BTreeSet::new() };
-    let resolved = join_all(probe.shuffled_addresses().iter().map(resolve)).await;
-    resolved.iter().flatten().map(SocketAddr::ip).collect()
+/// Makes the host forget what it has cached about the masters that [`handshake`] would try.
+pub(super) async fn clear_caches(config: &Config, io: &Io) {
+    let Ok(probe) = Probe::load(config, io, None) else { return };
+    let addresses = probe.shuffled_addresses();
+
+    let resolved = join_all(addresses.iter().map(resolve)).await;
+    caches::forget_neighbours(&resolved.iter().flatten().map(SocketAddr::ip).collect()).await;
+    if addresses.iter().any(|address| address.host().parse::<IpAddr>().is_err()) {
+        caches::forget_names().await;
+    }
 }
 
 /// The reason why one address has not passed a probe. A probe reports only the greatest, so the
@@ -255,8 +270,32 @@ impl<'a> Probe<'a> {
         (address, result)
     }
 
-    /// Connects to `address` with the agent's timeouts, and probes the master there.
+    /// Returns the master that answers at a configured address of this host, if one does.
+    async fn find_local_master(&self) -> Option<MasterId> {
+        for address in &self.config.masters {
+            if is_on_this_host(address).await
+                && let Ok(Ok(session)) = self.connect(address, Ticket::PROBE).await
+            {
+                return Some(session.certificate.master);
+            }
+        }
+        None
+    }
+
+    /// Probes the master at `address`.
     async fn attempt(&self, address: &Address, ticket: Ticket) -> Result<Answer, AttemptError> {
+        match self.connect(address, ticket).await? {
+            Ok(session) => self.ask(session, address).await.map(|()| Answer::Passed),
+            Err(slot) => Ok(Answer::Deferred(slot)),
+        }
+    }
+
+    /// Makes a handshake at `address` with the agent's timeouts. A busy master answers with a slot.
+    async fn connect(
+        &self,
+        address: &Address,
+        ticket: Ticket,
+    ) -> Result<Result<Session, Slot>, AttemptError> {
         let within = self.config.dial_timeout;
         let link = timeout(within, self.io.transport.dial(address))
             .await
@@ -267,8 +306,8 @@ impl<'a> Probe<'a> {
         let opening =
             Session::open_at_slot(link, &self.credentials, Some(ticket), entropy, within * 2);
         match opening.await {
-            Ok(session) => self.ask(session, address).await.map(|()| Answer::Passed),
-            Err(SessionError::Slot { slot, .. }) => Ok(Answer::Deferred(slot)),
+            Ok(session) => Ok(Ok(session)),
+            Err(SessionError::Slot { slot, .. }) => Ok(Err(slot)),
             Err(error) => Err(AttemptError::failed(error)),
         }
     }
@@ -518,6 +557,21 @@ mod tests {
 
         lab.network.freeze("m2");
         assert!(lab.probe(Some(&was_down)).await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_master_behind_nat_is_found_at_its_configured_local_address() {
+        let mut lab = Lab::start(&[1], None).await;
+        let mut list = master_list(2, &[1, 2]);
+        let local = Address::new("127.0.0.1", 4506);
+        list.masters[1].name = "web".into();
+        list.masters[1].endpoints.session = local.clone();
+        lab.serve(&list.masters[1], Signed::new(&list, &ca()), None).await;
+        lab.config.masters = vec![Address::new("203.0.113.77", 4506), local];
+
+        let probe = Probe::load(&lab.config, &lab.io, None).unwrap();
+
+        assert_eq!(probe.find_local_master().await, Some(MasterId(2)));
     }
 
     #[tokio::test(start_paused = true)]

@@ -4,7 +4,7 @@
 //!
 //! - `prober` examines and repairs the agent. It compares with the `baseline` from before the run.
 //! - `question` lets the installed program read the configuration and make the [`handshake`].
-//! - `neighbours` keeps the kernel's cache from hiding a fault.
+//! - `caches` keeps cached names and neighbours from hiding a fault.
 //! - `process` finds the running agent, and `systemd` its service.
 //! - `launcher` and `units` start `saltern-minion guard`, and `program` keeps that possible.
 //!
@@ -20,9 +20,9 @@
 //! Several guards may run at once, because they take turns under one lock.
 
 pub(crate) mod baseline;
+mod caches;
 pub mod handshake;
 pub(crate) mod launcher;
-mod neighbours;
 mod prober;
 pub(crate) mod process;
 mod program;

@@ -78,6 +78,9 @@ impl HostProber {
         let baseline = self.examine().await?;
         baseline.store().map_err(|error| Failed(format!("cannot write {error}")))?;
 
+        // Otherwise the run would be blamed for an older fault that a cache has hidden.
+        drop(Question::ClearCaches.ask(&baseline.launch).await);
+
         let pointer = baseline.store_pointer();
         warn_if_failed("record the data directory beside the configuration", pointer);
         if let Some(units) = &baseline.units {
@@ -127,7 +130,7 @@ impl HostProber {
     /// Does the work of [`Prober::expose_changes`]. Fails if the agent cannot be restarted.
     async fn expose(&self, Baseline { launch, service, .. }: &Baseline) -> Result<(), String> {
         // If the program cannot answer, the next probe reports that.
-        drop(Question::ForgetNeighbours.ask(launch).await);
+        drop(Question::ClearCaches.ask(launch).await);
 
         // A probe runs outside of the unit, so only the agent meets its new restrictions.
         let Some(service) = service else { return Ok(()) };
@@ -167,6 +170,9 @@ impl HostProber {
 
         // No agent can start until a later stage has restored the configuration.
         let Ok(on_disk) = on_disk else { return steps };
+
+        // A resolver also caches failures, which would hide that the undo has helped.
+        drop(Question::ClearCaches.ask(&baseline.launch).await);
 
         let is_running = self.wait_for_agent(SELF_START_TIMEOUT, None).await;
         let started_with = RestartMarker::of(&self.data_dir).read();

@@ -132,6 +132,13 @@ pub(super) fn name_of(pid: u32) -> String {
     fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default().trim_end().to_owned()
 }
 
+/// Returns whether this host has a process with this `name`.
+pub(super) fn is_running(name: &str) -> bool {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let mut pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    pids.any(|pid| name_of(pid) == name)
+}
+
 /// Returns whether the parent of the process `pid` is the host's init.
 pub(super) fn is_child_of_init(pid: u32) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();

@@ -4,8 +4,7 @@
 //! the program, its libraries or the resolver's configuration. The two programs may have different
 //! versions, so they exchange JSON, and a new field needs a default.
 
-use super::handshake::{OwnMaster, handshake, master_addresses};
-use super::neighbours;
+use super::handshake::{OwnMaster, clear_caches, handshake};
 use super::process::{self, Launch};
 use crate::config::Config;
 use crate::dir::MinionDataDir;
@@ -25,8 +24,8 @@ pub(crate) enum Question {
     Configuration,
     /// Describe the configuration, and look for a master on this host.
     Host,
-    /// Describe the configuration, and make the kernel forget its neighbours toward the masters.
-    ForgetNeighbours,
+    /// Describe the configuration, and clear the caches that could hide a fault from a handshake.
+    ClearCaches,
     /// Make a handshake as the minion that this describes.
     Handshake(Box<Description>),
 }
@@ -103,7 +102,7 @@ impl Question {
         match self {
             Self::Configuration => {}
             Self::Host => description.own_master = OwnMaster::detect(config, io).await,
-            Self::ForgetNeighbours => neighbours::forget(&master_addresses(config, io).await).await,
+            Self::ClearCaches => clear_caches(config, io).await,
             Self::Handshake(before) => match reach_master(&before, config, io).await {
                 Ok(()) => {}
                 Err(ProbeFailure::Busy) => return Answer::Busy,

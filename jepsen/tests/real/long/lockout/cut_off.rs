@@ -112,6 +112,21 @@ tests_in_network! {
     a_unit_that_hides_the_network_from_the_agent_is_undone:
         Case::new("sandbox", "hardening.conf").check();
 
+    nscd_does_not_hide_a_blocked_name_server: Case {
+        master_extra: "advertise: master.test\n",
+        setup: "/opt/scripts/serve-names; apt-get install -qq nscd; systemctl start nscd",
+        ..Case::new("no-dns", "/etc/nftables.conf")
+    }.check();
+
+    systemd_resolved_does_not_hide_a_blocked_name_server: Case {
+        master_extra: "advertise: master.test\n",
+        setup: "/opt/scripts/serve-names
+            apt-get install -qq --no-install-recommends systemd-resolved
+            printf '%s\n' DNS=127.0.0.2 CacheFromLocalhost=yes >> /etc/systemd/resolved.conf
+            systemctl restart systemd-resolved; grep 127.0.0.53 /etc/resolv.conf",
+        ..Case::new("no-dns", "/etc/nftables.conf")
+    }.check();
+
     a_removed_program_is_restored: Case::new("program", "/usr/bin/saltern-minion").check();
 
     a_removed_key_is_restored: Case {
