@@ -38,7 +38,7 @@ const WARNINGS_MAX: usize = 200;
 
 /// The notice of a job that has carried out an operator's undo.
 const AFTER_UNDO: &str = "an undo does not change the state tree, so these minions refuse \
-     automatic runs of the undone SLS until there is a new revision; correct the tree, or run \
+     automatic runs of the undone SLS at that run's revisions; correct the tree, or run \
      `saltern files rollback`";
 
 /// An accumulator that groups equal state results from many minions into one summary.

@@ -128,7 +128,8 @@ async fn an_undo_names_the_newer_run_that_must_be_undone_first() -> anyhow::Resu
     shop.push("two", "")?;
     let newer = shop.apply()?;
 
-    shop.shell.check_output(&format!("saltern undo {older} --dry-run"), 1, &[&newer])?;
+    let shown = [newer.as_str(), "automatic runs are not refused"];
+    shop.shell.check_output(&format!("saltern undo {older} --dry-run"), 1, &shown)?;
 
     shop.shell.run(&format!("saltern undo {newer} --yes && saltern undo {older} --yes"))?;
     assert_eq!(shop.contents()?, "old old");

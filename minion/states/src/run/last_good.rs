@@ -6,15 +6,15 @@
 use super::apply::Applying;
 use super::engine::Engine;
 use super::prefetch::environment_of;
-use crate::undo::holds;
+use crate::undo::holds::{self, RunRevisions};
 use saltern_sls::BASE;
 use saltern_sls::compile::Low;
 use saltern_sls::run::{FinishedState, Run};
 use saltern_wire::files::TreeKind;
-use saltern_wire::last_good::{GoodRun, LastGood, LastGoodReport};
+use saltern_wire::last_good::{DatedRevision, GoodRun, LastGood, LastGoodReport};
 use saltern_wire::session::Call;
 use saltern_wire::{ClusterId, Value};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// The verbs whose states come from their arguments instead of the state tree.
 const AD_HOC_VERBS: [&str; 4] = ["single", "high", "template", "template_str"];
@@ -35,15 +35,15 @@ pub(super) struct ClusterRun {
 }
 
 impl ClusterRun {
-    /// Returns the commits of the files and the pillar that the run uses, by `TREE/ENVIRONMENT`.
-    pub(super) fn commits(&self) -> BTreeMap<String, String> {
-        let used = self.run.commits().filter(|(tree, environment, _)| {
+    /// Returns the revisions of the files and the pillar that the run uses.
+    pub(super) fn revisions(&self) -> RunRevisions {
+        let files = self.run.files.iter().map(|revision| (TreeKind::Files, revision));
+        let pillar = self.run.pillar.iter().filter(|(environment, _)| {
             let name = environment.as_str();
-            *tree == TreeKind::Files
-                || name == BASE
-                || self.used_pillar.iter().any(|used| used == name)
+            name == BASE || self.used_pillar.iter().any(|used| used == name)
         });
-        used.map(|(tree, name, commit)| (format!("{tree}/{name}"), commit.to_string())).collect()
+        let used = files.chain(pillar.map(|revision| (TreeKind::Pillar, revision)));
+        used.map(|(tree, (name, dated))| (format!("{tree}/{name}"), *dated)).collect()
     }
 }
 
@@ -109,15 +109,31 @@ impl Applying<'_> {
 impl Engine {
     /// Records `succeeded`, a run in which no state and no health check has failed.
     pub(super) fn record_good_run(&self, succeeded: ClusterRun) {
+        let revisions = succeeded.revisions();
         let ClusterRun { founding_cluster, run, is_whole, is_rollback, .. } = succeeded;
         if is_whole && !self.host.is_stopped() {
             // After a rollback, the current revision is still the one that was undone.
-            holds::lift(&self.data_dir, |environment, name| {
+            holds::lift(&self.data_dir, &revisions, |environment, name| {
                 !is_rollback
                     && run.all_sls().any(|own| own.0.as_str() == environment && own.1 == name)
             });
             self.update_last_good(founding_cluster, |record| record.merge(run));
         }
+    }
+
+    /// Returns the revisions of all environments as of the current job, or `None` outside of one.
+    pub(super) fn job_revisions(&self) -> Option<RunRevisions> {
+        self.host.context.job.filter(|jid| !jid.is_local())?;
+        let revisions = self.run_context.remote.as_ref()?.revisions().ok()?;
+
+        let mut dated = RunRevisions::new();
+        for tree in [TreeKind::Files, TreeKind::Pillar] {
+            for (name, &commit) in revisions.for_tree(tree) {
+                let age = revisions.ages.as_ref()?.of(tree, name)?;
+                dated.insert(format!("{tree}/{name}"), DatedRevision { commit, age });
+            }
+        }
+        Some(dated)
     }
 
     /// Records that the host no longer has the `undone` SLS at their last good revisions.

@@ -3,12 +3,12 @@
 //! A power cut may damage the records after the last sync. The log ends before the first of them.
 //! A run may upgrade the minion, so give each field that is added to these types a default.
 
+use super::holds::RunRevisions;
 use super::snapshot::{Snapshot, path_bytes};
 use saltern_modules::undo::Reversal;
 use saltern_wire::codec::Encoded;
 use saltern_wire::{JobId, cast};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 
@@ -82,8 +82,7 @@ impl Encoded for Record {
 pub(crate) struct RunInfo {
     /// The time on the host's wall clock at which the run began, in Unix microseconds.
     pub started_micros: u64,
-    /// The commits of the run's files and pillar, by `TREE/ENVIRONMENT`. Local files have none.
-    pub revisions: BTreeMap<String, String>,
+    pub revisions: RunRevisions,
     /// The key under which the record of applied states notes that the run's plan is done.
     pub plan_key: Option<u64>,
 }

@@ -6,6 +6,7 @@
 //!                    /states.applied   the former records of the changed resources
 //!                    /replaced/        the files that an automatic undo has overwritten
 //!                    /report           the account of an automatic undo
+//!                    /undoes           the run that an operator's undo has reversed
 //!                /unconfirmed          the guarded run that has no verdict yet
 //!                /baseline/            the network and the essential files before that run
 //!                /holds                the SLS that automatic runs must not simply apply again

@@ -10,6 +10,7 @@ use saltern_wire::JobId;
 use saltern_wire::io::Disk;
 use saltern_wire::undo::UndoReport;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,6 +19,7 @@ use std::time::Duration;
 const FILE: &str = "unconfirmed";
 const LOCK_FILE: &str = "guard.lock";
 const REPORT_FILE: &str = "report";
+const UNDOES_FILE: &str = "undoes";
 
 /// A guarded run that is neither confirmed nor undone.
 ///
@@ -54,6 +56,14 @@ pub(crate) enum Stage {
     Reboot,
 }
 
+/// The work of an operator's undo, which counts only once the host keeps that undo.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct UndoneRun {
+    pub jid: JobId,
+    /// The indexes of the states whose changes stay.
+    pub staying: BTreeSet<usize>,
+}
+
 /// The right to decide about the unconfirmed run. The kernel releases it if its process dies.
 pub(crate) struct GuardLock(#[expect(dead_code, reason = "the file holds the lock")] File);
 
@@ -73,6 +83,17 @@ impl Unconfirmed {
 
     pub(crate) fn remove(data_dir: &Path) -> io::Result<()> {
         SystemDisk.remove(&data_dir.join(DIR).join(FILE))
+    }
+}
+
+impl UndoneRun {
+    /// Returns the work of the run `undo`, if that is an operator's undo which has stored it.
+    pub(crate) fn load(data_dir: &Path, undo: JobId) -> Option<Self> {
+        read_json(&run_dir(data_dir, undo).join(UNDOES_FILE))
+    }
+
+    pub(crate) fn store(&self, data_dir: &Path, undo: JobId) -> io::Result<()> {
+        write_json(&run_dir(data_dir, undo), UNDOES_FILE, self)
     }
 }
 

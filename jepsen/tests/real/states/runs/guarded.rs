@@ -98,6 +98,24 @@ async fn a_killed_job_returns_after_its_undo() -> anyhow::Result<()> {
     check_undone(&lab, &jid, "was killed by saltutil.kill_job").await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_undo_that_the_guard_reverses_holds_no_automatic_run() -> anyhow::Result<()> {
+    let repair = "$LAB/minion-1/minion.yaml: {file.managed: [source: $LAB/original.yaml]}\n";
+    let lab = start(repair).await?;
+    lab.shell.run("echo 'master: [' > $LAB/minion-1/minion.yaml")?;
+    let run = lab.shell.start_job("minion-1 state.apply app")?;
+    lab.wait_for_job(0, &run).await?;
+    let holds = lab.test_cluster.cluster.fleet.minions[0].data().join("undo/holds");
+
+    let jid = lab.shell.start_job("minion-1 state.undo last confirm_within=10")?;
+
+    check_undone(&lab, &jid, "configuration is invalid").await?;
+    anyhow::ensure!(!holds.exists());
+    lab.shell.run(&format!("salt minion-1 state.undo {run}"))?;
+    anyhow::ensure!(holds.exists());
+    Ok(())
+}
+
 /// Starts a master and a minion, and publishes `states` as the SLS `app`.
 async fn start(states: &str) -> anyhow::Result<StateLab> {
     let lab = StateLab::up(1, 1).await?;

@@ -12,7 +12,7 @@ use crate::undo::contact::{Contact, PROBE_INTERVAL, spread};
 use crate::undo::holds::{self, Hold};
 use crate::undo::journal::{Journal, Record};
 use crate::undo::perform::{AutomaticUndo, sync_configuration};
-use crate::undo::unconfirmed::{GuardLock, Stage, Unconfirmed, store_report};
+use crate::undo::unconfirmed::{GuardLock, Stage, Unconfirmed, UndoneRun, store_report};
 use crate::undo::writer::Writer;
 use crate::undo::{ProbeFailure, Prober, StepOutcome, baseline, prune, run_dir};
 use saltern_modules::job_processes::{job_runs, kill_job_processes};
@@ -163,6 +163,7 @@ impl Guard {
         // After a power cut, no guard would repair a file that was only half written.
         sync_configuration(host);
         fault_point!("guard.confirm.before");
+        record_kept_undo(&self.data_dir, self.run.jid);
         self.finish(prober)
     }
 
@@ -409,6 +410,16 @@ pub(super) fn record_undo(
     let resources = undone.iter().map(|state| state.resource);
     restore_applied(data_dir, &run_dir(data_dir, jid), resources, journal.run.plan_key);
     owed::withdraw(data_dir, &undone.iter().filter_map(|state| state.stamp).collect());
+}
+
+/// Calls [`record_undo`] if the run `jid`, which the host keeps, is an operator's undo that has
+/// left this to its verdict.
+pub(super) fn record_kept_undo(data_dir: &Path, jid: JobId) {
+    if let Some(undone) = UndoneRun::load(data_dir, jid)
+        && let Ok(journal) = Journal::load(&run_dir(data_dir, undone.jid))
+    {
+        record_undo(data_dir, undone.jid, &journal, None, |state| !undone.staying.contains(&state));
+    }
 }
 
 /// Closes the journal of a run without its `secrets`, and applies the limits of the undo journal.

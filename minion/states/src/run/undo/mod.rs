@@ -25,7 +25,7 @@ use super::last_good::ClusterRun;
 use super::options::RunOptions;
 use super::prefetch::environment_of;
 use super::time_limit::Ending;
-use crate::undo::holds;
+use crate::undo::holds::{self, RunRevisions};
 use crate::undo::journal::RunInfo;
 use crate::undo::unconfirmed::{load_report, unconfirmed_run};
 use recording::Terms;
@@ -39,7 +39,6 @@ use saltern_wire::undo::{
 };
 use saltern_wire::{JobId, LogicalTime, Map};
 use serde_json::json;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,7 +64,7 @@ impl Applying<'_> {
         }
 
         let cluster_run = self.describe_cluster_run(low);
-        let revisions = cluster_run.as_ref().map(ClusterRun::commits).unwrap_or_default();
+        let revisions = cluster_run.as_ref().map(ClusterRun::revisions).unwrap_or_default();
         let private = low.states().filter(|state| recording::refuses_undo(state));
         let terms = Terms {
             period: self.period(low, &revisions)?,
@@ -85,11 +84,7 @@ impl Applying<'_> {
     ///
     /// Fails if the run asks for a guard that it cannot have, or if it is automatic and would
     /// repeat one that was undone.
-    fn period(
-        &self,
-        low: &Low,
-        revisions: &BTreeMap<String, String>,
-    ) -> Result<Option<Duration>, String> {
+    fn period(&self, low: &Low, revisions: &RunRevisions) -> Result<Option<Duration>, String> {
         let run_context = &self.engine.run_context;
         let mut period = self.options.confirm_within;
 

@@ -6,9 +6,11 @@
 use super::guard::record_undo;
 use crate::run::apply::Applying;
 use crate::run::engine::{Engine, failed};
+use crate::undo::holds;
 use crate::undo::journal::{Journal, Record};
 use crate::undo::perform::OperatorUndo;
 use crate::undo::steps::Step;
+use crate::undo::unconfirmed::UndoneRun;
 use saltern_modules::undo::UndoPhase;
 use saltern_modules::{FunctionError, FunctionResult};
 use saltern_sls::compile::{Low, State};
@@ -26,6 +28,10 @@ const LAST: &str = "last";
 
 /// The argument that holds the index of a state's step.
 const STEP_ARGUMENT: &str = "step";
+
+/// The warning for the undo of a run whose revisions are no longer the current ones.
+const NOT_HELD: &str = "The files or the pillar have changed since the run, so automatic runs are \
+    not refused after this undo; make sure that the tree no longer has the change";
 
 impl Engine {
     /// Implements `state.list_undoable`.
@@ -54,6 +60,10 @@ impl Engine {
                  nothing here or has expired; see state.list_undoable"
             )
         })?;
+
+        if holds::is_ahead(&self.job_revisions().unwrap_or_default(), &undo.journal.run.revisions) {
+            self.run_context.notes.warn(NOT_HELD.to_owned());
+        }
 
         let mut counts = BTreeMap::new();
         let mut states = Vec::new();
@@ -118,10 +128,15 @@ impl Applying<'_> {
         let staying: BTreeSet<usize> =
             staying.filter_map(|finished| Some(step_of(&undo, &finished.state)?.state)).collect();
 
-        let is_undone = |state| !staying.contains(&state);
-        record_undo(&engine.data_dir, undo.jid, &undo.journal, None, is_undone);
         undo.note(Record::Undone { by: recording.jid });
         engine.forget_good_runs(&undo.journal.changed_sls());
+
+        // If the host may still reverse this undo, the other records wait for the verdict.
+        let undone = UndoneRun { jid: undo.jid, staying };
+        if !recording.may_be_undone() || undone.store(&engine.data_dir, recording.jid).is_err() {
+            let is_undone = |state| !undone.staying.contains(&state);
+            record_undo(&engine.data_dir, undo.jid, &undo.journal, None, is_undone);
+        }
     }
 }
 

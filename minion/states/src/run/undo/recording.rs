@@ -4,7 +4,9 @@
 //! says that there is none. A run without a journal cannot be undone at all, so an unguarded one
 //! does not create it just to say so.
 
-use super::guard::{Guard, SETTLE_TIME, close_journal, runs_package_manager, undo_unguarded};
+use super::guard::{
+    Guard, SETTLE_TIME, close_journal, record_kept_undo, runs_package_manager, undo_unguarded,
+};
 use crate::run::engine::{Engine, failed};
 use crate::run::plan::resource_of;
 use crate::run::prefetch::environment_of;
@@ -344,6 +346,8 @@ impl Recording {
         } else if let Some(cause) = cause.filter(|_| !ending.is_signalled()) {
             drop(writer);
             return Ok(Some(undo_unguarded(&host, &self.data_dir, self.jid, cause)));
+        } else {
+            record_kept_undo(&self.data_dir, self.jid);
         }
 
         if let Some(writer) = writer.filter(|writer| has_changes || writer.has_files()) {
