@@ -49,6 +49,7 @@ impl SavedNetwork {
             ipsec: ipsec::read(host),
             ipsets: ipsets::read(host),
             manager_times: managers::change_times(host),
+            profiles: managers::active_profiles(host),
             nftables: nftables::read(host),
             is_nftables_unknown: nftables::is_unknown(host),
             iptables: iptables::VARIANTS.map(|variant| variant.read(host)),
@@ -59,7 +60,7 @@ impl SavedNetwork {
     /// changed and restored since [`Self::read`].
     pub(super) fn reload_managers(&self, host: &HostMut) -> Vec<StepOutcome> {
         let Some(saved) = &self.0 else { return Vec::new() };
-        perform(host, managers::reload(host, &saved.manager_times))
+        perform(host, managers::reload(host, &saved.manager_times, &saved.profiles))
     }
 
     /// Restores whatever differs from the saved configuration, and returns what it has done and
@@ -119,8 +120,9 @@ struct Snapshot {
     ipsec: Listing,
     ipsets: Listing,
     manager_times: managers::ChangeTimes,
+    profiles: managers::Profiles,
     nftables: Listing,
-    /// Whether there may have been tables that `nftables` lacks.
+    /// Whether there may have been tables that this listing lacks.
     is_nftables_unknown: bool,
     /// One listing for each of [`iptables::VARIANTS`].
     iptables: [Listing; 4],
