@@ -16,10 +16,14 @@ pub(super) fn read(host: &Host) -> Listing {
 /// Gives each former set its former members. Members that have a timeout do not come back.
 pub(super) fn restore(saved: &str, current: &str) -> Vec<Step> {
     let current = sets(current);
+
+    // The members of a list are other sets, which must exist first.
+    let mut saved = Vec::from_iter(sets(saved));
+    saved.sort_by_key(|(_, set)| set.creation.contains(" list:set"));
+
     let mut steps = Vec::new();
-    for (name, before) in sets(saved) {
+    for (name, before) in saved {
         let now = current.get(name);
-        let has = |member| now.is_some_and(|now| now.members.contains_key(member));
 
         let mut commands = Vec::from_iter(now.is_none().then(|| before.creation.to_owned()));
         for member in now.into_iter().flat_map(|now| now.members.keys()) {
@@ -28,8 +32,9 @@ pub(super) fn restore(saved: &str, current: &str) -> Vec<Step> {
             }
         }
         for (member, addition) in &before.members {
-            if !has(member) && word_after(addition, "timeout").is_none_or(|seconds| seconds == "0")
-            {
+            let found = now.and_then(|now| now.members.get(member));
+            let is_intact = found.is_some_and(|line| is_exception(line) == is_exception(addition));
+            if !is_intact && word_after(addition, "timeout").is_none_or(|seconds| seconds == "0") {
                 commands.push((*addition).to_owned());
             }
         }
@@ -40,6 +45,11 @@ pub(super) fn restore(saved: &str, current: &str) -> Vec<Step> {
         }
     }
     steps
+}
+
+/// Returns whether the line `addition` excludes its member from the set.
+fn is_exception(addition: &str) -> bool {
+    addition.split(' ').any(|word| word == "nomatch")
 }
 
 /// The lines of `ipset save` for one set.

@@ -216,6 +216,20 @@ fn ip_sets_get_their_former_members_but_no_expired_ones() {
     );
 }
 
+#[test]
+fn ip_sets_lose_new_exceptions_and_come_before_their_lists() {
+    let saved = "create lan hash:net\nadd lan 10.0.0.0/8\ncreate all list:set\nadd all lan\n";
+    let current = "create lan hash:net\nadd lan 10.0.0.0/8 nomatch\n";
+
+    assert_eq!(
+        commands(ipsets::restore(saved, current)),
+        [
+            "ipset -exist restore add lan 10.0.0.0/8\n",
+            "ipset -exist restore create all list:set\nadd all lan\n",
+        ]
+    );
+}
+
 fn assert_iptables_is_restored(backend: &str) {
     let setup = format!(
         "iptables-{backend} -N z; iptables-{backend} -N a
