@@ -30,6 +30,10 @@ pub(crate) const STATES: &[StateFunction] = &[
     server_state!("firewalld.service", parameters!("name, ports=None, protocols=None"), service),
 ];
 
+/// The file that names the default zone, and the backup that firewalld makes of it.
+const SETTINGS_FILES: [&str; 2] =
+    ["/etc/firewalld/firewalld.conf", "/etc/firewalld/firewalld.conf.old"];
+
 /// The lists of a zone. Those that send traffic to the zone come last.
 const ZONE_LISTS: [List; 7] = [
     List::new("block_icmp", "icmp-block", Notation::Name),
@@ -305,10 +309,9 @@ impl<'a> Plan<'a> {
             reload.clear(host)?;
 
             if let Some(command) = set_default {
-                let former = changes["default"]["old"].as_str();
-                let restore = host.tool("firewall-cmd --set-default-zone").args(former);
-                let restore = reversal::program("default zone of firewalld", &restore);
-                host.reversibly(&[restore], || host.execute(&command))?;
+                // An undo cannot call firewall-cmd, because it may have stopped firewalld by then.
+                let settings = SETTINGS_FILES.map(PathBuf::from);
+                reversal::editing(host, &settings, || host.execute(&command))?;
             }
             Ok(StateResult::new(format!("'{name}' was configured."), changes))
         })
