@@ -163,6 +163,50 @@ tests_in_network! {
     }.check();
 }
 
+// The programs that manage the network or the firewall.
+tests_in_network! {
+    netplan_applies_its_restored_files: Case {
+        setup: "/opt/scripts/manage-with netplan",
+        not_undone: &["change-address"],
+        ..Case::new("netplan", "reloaded netplan")
+    }.check();
+
+    network_manager_activates_its_restored_profile: Case {
+        setup: "/opt/scripts/manage-with NetworkManager",
+        not_undone: &["change-address"],
+        ..Case::new("network-manager", "activated the NetworkManager profile")
+    }.check();
+
+    ifupdown_is_restarted_although_it_has_failed: Case {
+        setup: "/opt/scripts/manage-with ifupdown",
+        not_undone: &["change-address"],
+        ..Case::new("ifupdown", "reloaded ifupdown")
+    }.check();
+
+    firewalld_forgets_a_new_policy: Case {
+        setup: "/opt/scripts/manage-with firewalld",
+        not_undone: &["block-egress"],
+        ..Case::new("firewalld", "reloaded firewalld")
+    }.check();
+
+    ufw_is_reloaded_although_its_unit_is_inactive: Case {
+        setup: "/opt/scripts/manage-with ufw",
+        not_undone: &["block-egress"],
+        ..Case::new("ufw", "reloaded ufw")
+    }.check();
+
+    an_ip_set_gets_its_former_members: Case {
+        setup: "/opt/scripts/manage-with ipset",
+        not_undone: &["replace-members"],
+        ..Case::new("ipset", "restored the IP set masters")
+    }.check();
+
+    the_default_zone_of_a_firewalld_that_the_run_started_is_restored: Case {
+        setup: "/opt/scripts/manage-with firewalld; systemctl stop firewalld",
+        ..Case::new("default-zone,wrong-address", "/etc/firewalld/firewalld.conf")
+    }.check();
+}
+
 tests_in_network! {
     a_master_that_blocks_its_mesh_port_undoes_the_run: block_mesh_port();
     a_frozen_host_still_undoes_its_run: freeze_during_run();

@@ -13,7 +13,7 @@ macro_rules! tests_in_network {
             }
 
             let path = concat!(module_path!(), "::", stringify!($name));
-            let packages = ["nftables", "iptables", "dnsmasq-base", "git"];
+            let packages = Vec::from_iter(super::PACKAGES.split(' '));
             crate::support::machine::run_in_network(path.trim_start_matches("real::"), &packages)
         }
     )+};
@@ -24,3 +24,7 @@ mod cut_off;
 mod harmless;
 mod rollout;
 mod site;
+
+/// The Debian packages that the machines can install, separated by spaces.
+const PACKAGES: &str = "nftables iptables dnsmasq-base git netplan.io network-manager ifupdown \
+                        firewalld netbase ufw ipset nscd systemd-resolved";

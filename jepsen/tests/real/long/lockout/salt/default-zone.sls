@@ -1,0 +1,4 @@
+# An undo stops firewalld before it restores the default zone.
+firewalld: service.running
+drop:
+  firewalld.present: [default: true, require: [service: firewalld]]
