@@ -20,8 +20,9 @@ const ONLY_IN_SALTERN: &str = "
     modules/file.is_text_file modules/file.list_files modules/machine.change
     modules/machine.inspect modules/state.apply_plan modules/state.check modules/state.deploy
     modules/state.dismiss_leftovers modules/state.dismiss_owed modules/state.list_owed
-    modules/state.plan modules/state.shadow modules/statistics.sample modules/status.refusals
-    modules/saltutil.ssh modules/test.fail states/system.reboot
+    modules/state.list_undoable modules/state.plan modules/state.shadow modules/state.undo
+    modules/statistics.sample modules/status.refusals modules/saltutil.ssh modules/test.fail
+    states/system.reboot
 ";
 
 /// The functions whose signatures differ on purpose.
