@@ -137,7 +137,8 @@ pub struct RunSummary {
     /// Whether the host has undone the run by itself.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_undone: bool,
-    /// Whether that undo has left changes, because a step failed or a change is final.
+    /// Whether the host has undone the run only in part, because a step of the undo failed or a
+    /// change cannot be undone.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_undo_partial: bool,
     /// The fingerprints of the IDs of some states that were undone, by the host or by this run. The

@@ -35,7 +35,8 @@ pub(super) fn add_spare(program: &Path, spare: &Path) -> PathBuf {
 
 /// Makes the program of this process executable again. Returns `false` if it still was.
 ///
-/// A new file would not do, because the agent starts its jobs from the file that it runs.
+/// [`reinstall`] would not be enough, because the running agent starts its jobs from its own
+/// executable, and not from the installed path.
 pub(super) fn restore_mode() -> io::Result<bool> {
     let is_broken = fs::metadata(OWN_PROGRAM)?.permissions().mode() & 0o100 == 0;
     if is_broken {

@@ -25,7 +25,8 @@ use std::time::Duration;
 /// and ends while the minion still waits for the reason.
 const MESH_DIAL_TIMEOUT: Duration = Duration::from_millis(1800);
 
-/// The shortest time between two such connections to one master. A probe waits at most this long.
+/// The shortest time between two connections that probes cause to one master. A probe waits at most
+/// this long for its connection to begin.
 const MESH_DIAL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The refusal of a key that is pending or unknown.

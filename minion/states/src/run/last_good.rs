@@ -121,7 +121,8 @@ impl Engine {
         }
     }
 
-    /// Returns the revisions of all environments as of the current job, or `None` outside of one.
+    /// Returns the revision that the current job names for each environment. Returns `None` if no
+    /// master has sent the job, or if its revisions are unknown.
     pub(super) fn job_revisions(&self) -> Option<RunRevisions> {
         self.host.context.job.filter(|jid| !jid.is_local())?;
         let revisions = self.run_context.remote.as_ref()?.revisions().ok()?;

@@ -17,7 +17,8 @@ const FILE: &str = "holds";
 /// The maximum number of holds. One for an SLS that has left the tree would never end.
 const HOLDS_MAX: usize = 32;
 
-/// The revisions of a run's files and pillar, by `TREE/ENVIRONMENT`. Local files have none.
+/// The revisions of a run's files and pillar, by `TREE/ENVIRONMENT`. The map is empty for a run of
+/// local files.
 pub(crate) type RunRevisions = BTreeMap<String, DatedRevision>;
 
 /// The SLS that have changed the host in a run which was undone or interrupted.

@@ -56,7 +56,8 @@ pub(crate) enum Stage {
     Reboot,
 }
 
-/// The work of an operator's undo, which counts only once the host keeps that undo.
+/// The run that an operator's undo has reversed. The host may still reverse that undo, so the hold
+/// on the run's SLS and the record of applied states are updated only after the verdict.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct UndoneRun {
     pub jid: JobId,
@@ -87,7 +88,7 @@ impl Unconfirmed {
 }
 
 impl UndoneRun {
-    /// Returns the work of the run `undo`, if that is an operator's undo which has stored it.
+    /// Returns the run that the operator's undo with the jid `undo` has reversed, if it is stored.
     pub(crate) fn load(data_dir: &Path, undo: JobId) -> Option<Self> {
         read_json(&run_dir(data_dir, undo).join(UNDOES_FILE))
     }

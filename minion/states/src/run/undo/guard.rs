@@ -412,8 +412,8 @@ pub(super) fn record_undo(
     owed::withdraw(data_dir, &undone.iter().filter_map(|state| state.stamp).collect());
 }
 
-/// Calls [`record_undo`] if the run `jid`, which the host keeps, is an operator's undo that has
-/// left this to its verdict.
+/// Calls [`record_undo`] for the run that the operator's undo `jid` has reversed, now that the host
+/// keeps this undo. Does nothing if `jid` has stored no [`UndoneRun`].
 pub(super) fn record_kept_undo(data_dir: &Path, jid: JobId) {
     if let Some(undone) = UndoneRun::load(data_dir, jid)
         && let Ok(journal) = Journal::load(&run_dir(data_dir, undone.jid))

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 /// The programs that move addresses between hosts.
 const FAILOVER_PROGRAMS: [&str; 2] = ["keepalived", "pacemakerd"];
 
-/// The reason why an address that one of them may manage is left as it is.
+/// The reason why an address that a failover program may manage is left as it is.
 const MAY_FLOAT: &str = "it may have moved between hosts; check keepalived or Pacemaker";
 
 /// An interface, as `ip -json address` lists it.

@@ -5,7 +5,8 @@ use super::step::{Listing, Step, is_unloaded_module, list};
 use saltern_modules::Host;
 use std::collections::BTreeMap;
 
-/// The line of a report after tables were removed from a ruleset that [was unknown](is_unknown).
+/// The line under "not undone" if a recovery has removed tables on a host that had no `nft` before
+/// the run. Some of those tables may have been older than the run.
 pub(super) const UNKNOWN_TABLES: &str = "any nftables tables from before the run, because `nft` \
     was not installed to save them; restart the programs that need the removed tables";
 
