@@ -122,6 +122,24 @@ async fn an_undo_includes_a_minion_whose_failed_state_has_hidden_its_change() ->
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_undo_includes_a_minion_whose_terse_return_has_no_states() -> anyhow::Result<()> {
+    let shop = Shop::start().await?;
+    let shell = &shop.shell;
+    shop.apply()?;
+
+    // The result is that of the second attempt, which finds nothing to change.
+    let path = shop.test_cluster.dir.path().join("hidden");
+    let retry = "retry: {attempts: 2, interval: 0, until: false}";
+    shop.push("one", &format!("{}:\n  file.directory: [{retry}]\n", path.display()))?;
+    let line = "saltern run minion-1 state.apply shop terse=True && test -e $LAB/hidden";
+    shell.check_output(line, 0, &["changes that no state has reported"])?;
+
+    shell.run("saltern undo last --yes")?;
+
+    shell.run("test ! -e $LAB/hidden").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_undo_names_the_newer_run_that_must_be_undone_first() -> anyhow::Result<()> {
     let shop = Shop::start().await?;
     let older = shop.apply()?;

@@ -102,7 +102,7 @@ fn located_warnings(entry: &Value) -> impl Iterator<Item = String> {
 }
 
 /// Returns a successful dummy result, which carries the warnings of a run without states.
-fn carrier() -> Value {
+pub(super) fn carrier() -> Value {
     json!({
         "name": "Warnings",
         "changes": {},

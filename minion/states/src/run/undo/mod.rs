@@ -25,6 +25,7 @@ use super::last_good::ClusterRun;
 use super::options::RunOptions;
 use super::prefetch::environment_of;
 use super::time_limit::Ending;
+use super::warnings::{CARRIER_TAG, carrier};
 use crate::undo::holds::{self, RunRevisions};
 use crate::undo::journal::RunInfo;
 use crate::undo::unconfirmed::{load_report, unconfirmed_run};
@@ -223,7 +224,13 @@ pub(super) fn add_report(results: &mut Map, report: &UndoReport) {
 
 /// Tells the masters that an operator's undo of the run with these `results` must include the host.
 pub(super) fn mark_unreported_changes(results: &mut Map) {
-    // A terse return keeps its failures.
+    // A terse return keeps only its failures, and may have none.
+    if results.is_empty() {
+        let mut entry = carrier();
+        entry["warnings"] = json!(["The run may have made changes that no state has reported"]);
+        results.insert(CARRIER_TAG.into(), entry);
+    }
+
     let position = results.values().position(fails_run).unwrap_or_default();
     if let Some(entry) = results.values_mut().nth(position).and_then(|entry| entry.as_object_mut())
     {
