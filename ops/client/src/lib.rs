@@ -383,7 +383,10 @@ impl Client {
         if self.log_index > LogIndex(0) {
             call = call.with_parameter("log_index", &self.log_index.to_string());
         }
-        if self.consistent {
+
+        // The call may ask for that itself, and a master refuses a repeated parameter.
+        let mut parameters = call.target.split(['?', '&']);
+        if self.consistent && !parameters.any(|parameter| parameter == "consistent=true") {
             call = call.with_parameter("consistent", "true");
         }
         ApiRequest::new(call)
