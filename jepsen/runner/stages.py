@@ -117,6 +117,7 @@ QUICK = Stage(
         "real states::preview::any_branch_*",
         "real states::rollout_freeze::*",
         "real states::health::*",
+        "real cli::packages::packages_are_found_*",
         # Automations and statistics.
         "real cli::events::events_and_webhooks_*",
         "real minions::beacons::a_rule_repairs_*",
@@ -187,6 +188,12 @@ STAGES = (
         "lockout",
         "throwaway machines that a state run cuts off from their masters",
         ("real long::lockout::*", "real long::lockout_drill::*"),
+        setup="--all",
+    ),
+    Stage(
+        "patching",
+        "patch runs on throwaway machines, with apt and reboots",
+        ("real long::patching::*",),
         setup="--all",
     ),
     Stage("scale", "clusters at full size", ("real long::*",), setup="--all"),

@@ -15,6 +15,7 @@ use crate::config::Config;
 use crate::disk_reserve::DataDirProblem;
 use crate::modules::{self, Context, Invocation};
 use crate::outbox;
+use crate::packages::PackageSource;
 use crate::statistics::Sampler;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -195,6 +196,13 @@ pub trait Executor: Send + Sync + 'static {
     /// `None`, as in the simulation, the agent samples no statistics.
     fn sampler(&self, config: &Config, clock: Arc<dyn Clock>) -> Option<Box<dyn Sampler>> {
         let _ = (config, clock);
+        None
+    }
+
+    /// Returns the source of the host's packages, for the minion with the settings `config`. With
+    /// `None`, as in the simulation, the agent reports no packages.
+    fn packages(&self, config: &Config) -> Option<Arc<dyn PackageSource>> {
+        let _ = config;
         None
     }
 

@@ -14,6 +14,7 @@
 //! | `statistics` | When the host is sampled, and which rows the masters still need |
 //! | `executor`, `supervisor` | The processes that run jobs |
 //! | `guard` | The probes and processes with which a host recovers from a run that cuts it off |
+//! | `packages` | The decisions on when the host's packages are listed and reported |
 //! | `refusals` | Counters of rejected messages |
 //! | `modules` | The execution functions |
 //! | `saltern_states` | State runs and their requests to the masters |
@@ -46,6 +47,7 @@ pub mod journal;
 pub mod ledger;
 pub mod mine;
 pub mod outbox;
+pub mod packages;
 mod record_file;
 pub mod refusals;
 pub mod schedule;

@@ -33,6 +33,7 @@ use crate::guard::launcher::Launcher;
 use crate::job_rules::terminated_outcome;
 use crate::modules::job_processes::{self, JOB_VARIABLE};
 use crate::modules::{self, Context, FunctionError, Reference};
+use crate::packages::{PackageSource, SystemPackages};
 use crate::statistics::Sampler;
 use crate::{grains, outbox};
 use parking_lot::Mutex;
@@ -156,6 +157,11 @@ impl Executor for SupervisedExecutor {
 
     fn sampler(&self, config: &Config, clock: Arc<dyn Clock>) -> Option<Box<dyn Sampler>> {
         Some(Box::new(Collectors::new(config.collectors.clone(), clock)))
+    }
+
+    fn packages(&self, config: &Config) -> Option<Arc<dyn PackageSource>> {
+        let settings = config.states.clone();
+        Some(Arc::new(SystemPackages { settings, location: self.location()? }))
     }
 
     fn mask(&self, value: &mut saltern_wire::Value) {

@@ -9,6 +9,7 @@
 //! depends on it. A command therefore decodes whatever such a value contains (ADR 109).
 
 use crate::grains::OpaqueGrains;
+use crate::packages::CheckedReport;
 use crate::repair::{EntryId, RepairCommand};
 use crate::returns::{OpaqueReturn, ProposedReturn};
 use roaring::RoaringBitmap;
@@ -35,6 +36,7 @@ use saltern_wire::master::MasterList;
 use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::minion_event::NumberedEvent;
 use saltern_wire::opaque::Opaque;
+use saltern_wire::packages::InventoryProblem;
 use saltern_wire::{ClusterId, JobId, LogicalTime, MasterId, MinionId, Ordinal, RequestId, Value};
 use serde::{Deserialize, Serialize};
 
@@ -278,6 +280,16 @@ pub enum MinionCommand {
         record: saltern_wire::last_good::LastGood,
         /// The version of the stored record, or 0 if there is none.
         replaces: u64,
+    },
+    /// Replaces a host's report of its packages. Does nothing if another version than `replaces` is
+    /// stored, so a repeated or delayed command is harmless.
+    Packages {
+        /// The minion that sent the report.
+        minion: Ordinal,
+        /// The version of the stored report, or 0 if there is none.
+        replaces: u64,
+        /// The difference from that version, or the reason why the host has no usable report.
+        report: Result<Box<CheckedReport>, InventoryProblem>,
     },
 }
 

@@ -57,6 +57,8 @@ pub mod kv;
 pub mod log;
 mod machine;
 mod mark;
+mod package_catalog;
+pub mod packages;
 pub mod pillar;
 mod priority;
 pub mod quota;

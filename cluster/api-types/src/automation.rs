@@ -8,6 +8,7 @@ use saltern_model::automation::reaction::{
 use saltern_model::automation::window::WindowView;
 use saltern_model::event::Event;
 use saltern_wire::reaction::Request;
+use saltern_wire::runner::catalog::starts_rollout;
 use saltern_wire::{JobId, LogicalTime, MinionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -77,6 +78,15 @@ pub struct ScheduleStatus {
 }
 
 impl ScheduleStatus {
+    /// Returns whether the newest record is a failed call of `patch.run` or `rollout.run`.
+    pub fn has_failed_rollout(&self) -> bool {
+        self.last.iter().flat_map(|last| &last.actions).any(|action| {
+            let function = action.source.function.as_deref().unwrap_or_default();
+            function.strip_prefix("runner.").is_some_and(starts_rollout)
+                && matches!(action.outcome, ActionOutcome::Failed(_))
+        })
+    }
+
     /// Returns the job that the newest record has opened, if it has opened one.
     pub fn last_job(&self) -> Option<JobId> {
         let outcome = &self.last.as_ref()?.actions.first()?.outcome;

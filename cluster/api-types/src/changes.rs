@@ -3,6 +3,7 @@
 
 use super::MissingMinion;
 use saltern_wire::fetch::Revisions;
+use saltern_wire::patch::PATCHED;
 use saltern_wire::plan::Leftover;
 use saltern_wire::plan::{ChangeCause, PlanId};
 use saltern_wire::stale::Staleness;
@@ -20,6 +21,10 @@ pub struct JobChanges {
     pub jid: JobId,
     /// The plan id that applies exactly the results shown here. Null unless the job is a plan.
     pub plan: Option<PlanId>,
+    /// Whether the job plans or applies a patch run. A minion's updates can then be spread over
+    /// several changes, each with the packages that it shares with other minions. Absent if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_patch: bool,
     /// The revisions of files and pillar that the job uses.
     pub revisions: Revisions,
     /// The stale environments that at least one minion used.
@@ -52,6 +57,9 @@ pub struct JobChanges {
     /// A plan that has any cannot be rolled out.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub unsupported_checks: BTreeMap<String, Vec<MinionId>>,
+    /// The minions that say in their patch plan that they also run a master.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub master_hosts: Vec<MinionId>,
     /// The minions that have not returned.
     pub missing: Vec<MissingMinion>,
     /// Conditions that affect the job or its plan, such as minions that are frozen now, and the
@@ -151,10 +159,18 @@ impl JobChanges {
         self.changes.iter().any(|change| change.state.is_undo_step())
     }
 
+    /// Returns the minions on which a state has failed, or on which no state has run.
+    pub fn failed_minions(&self) -> BTreeSet<&MinionId> {
+        let failures = self.changes.iter().filter(|change| change.state.status.is_failure());
+        failures.flat_map(|change| &change.minions).chain(self.errors.values().flatten()).collect()
+    }
+
     /// Returns the command line that applies `plan`, which is the id of these changes.
     pub fn apply_command(&self, plan: PlanId) -> String {
         if self.is_undo() {
             format!("saltern apply {plan} --confirm-within {}s", PERIOD_DEFAULT.as_secs())
+        } else if self.is_patch {
+            format!("saltern apply {plan} --waves")
         } else {
             format!("saltern apply {plan}")
         }
@@ -176,7 +192,9 @@ impl JobChanges {
         self.changes.retain_mut(|change| narrow(&mut change.minions));
         self.leftovers.retain_mut(|leftover| narrow(&mut leftover.minions));
         self.missing.retain(|missing| kept.contains(&missing.minion));
-        for minions in [&mut self.unchanged, &mut self.applied_before, &mut self.stock] {
+        for minions in
+            [&mut self.unchanged, &mut self.applied_before, &mut self.stock, &mut self.master_hosts]
+        {
             narrow(minions);
         }
         for by_text in
@@ -222,12 +240,31 @@ impl StateSummary {
         self.cause.is_some_and(ChangeCause::is_drift)
     }
 
+    /// Describes each package that `pkg.patched` has changed or would change, in one line. Returns
+    /// `None` for another state, and for a result that has failed or has no changes.
+    pub fn patched_packages(&self) -> Option<impl Iterator<Item = String>> {
+        let is_patched = self.function == PATCHED && !self.status.is_failure();
+        let changes =
+            self.changes.as_object().filter(|changes| is_patched && !changes.is_empty())?;
+        Some(changes.iter().map(|(name, change)| {
+            match ["old", "new"].map(|key| change[key].as_str().unwrap_or_default()) {
+                ["", new] => format!("{name} {new} (new)"),
+                [old, ""] => format!("{name} {old} (removed)"),
+                [old, new] => format!("{name} {old} -> {new}"),
+            }
+        }))
+    }
+
     /// Returns at most `lines_max` lines that describe the result: first the comment, then the
     /// changes.
     ///
     /// The comment is omitted if the state did not fail and its changes contain a diff or a new
     /// file. Diff lines keep their `+` and `-` signs.
     pub fn details(&self, lines_max: usize) -> Vec<String> {
+        if let Some(packages) = self.patched_packages() {
+            return packages.take(lines_max).collect();
+        }
+
         let omit_comment = !self.status.is_failure()
             && ["diff", "newfile"].iter().any(|key| self.changes.get(key).is_some());
         let comment = if omit_comment { "" } else { self.comment.as_str() };

@@ -7,10 +7,12 @@
 use super::MissingMinion;
 use super::changes::{GroupedChange, GroupedLeftover, JobChanges, StateSummary};
 use super::equal_changes::EqualChanges;
+use super::equal_updates::EqualUpdates;
 use saltern_model::freeze::name_some;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::job::Outcome;
+use saltern_wire::patch::{PATCHED_TAG, RUNS_MASTER_KEY};
 use saltern_wire::plan::Leftover;
 use saltern_wire::plan::{
     APPLIED_BY_KEY, ChangeCause, FAULTY_KEY, LEFTOVERS_KEY, RUN_WARNINGS_KEY,
@@ -25,6 +27,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum total size of the distinct state results in one response, in bytes.
 pub const DISTINCT_BYTES_MAX: usize = 32 << 20;
+
+/// The maximum size of one minion's return for a patch plan as JSON, which fits some 4,000 updates.
+/// The master hands its changes back in a single message.
+pub const PATCH_BYTES_MAX: usize = 400 << 10;
+
+/// The error of a minion whose return exceeds [`PATCH_BYTES_MAX`].
+pub const PATCH_TOO_LARGE: &str = "this minion has too many updates; select some with --package";
 
 /// The maximum number of characters shown of a return that contains no state results.
 const ERROR_CHARS_MAX: usize = 4000;
@@ -47,6 +56,8 @@ pub struct ChangesBuilder {
     changes: JobChanges,
     /// The distinct results.
     distinct: EqualChanges,
+    /// The distinct updates of a patch run.
+    updates: EqualUpdates,
     /// The stale environments that the minions have reported as used.
     used_stale: BTreeSet<(TreeKind, Environment)>,
     /// The minions that have each distinct leftover.
@@ -99,6 +110,7 @@ impl ChangesBuilder {
             jid,
             notices,
             plan: None,
+            is_patch: false,
             revisions,
             stale: Default::default(),
             changes: Default::default(),
@@ -110,17 +122,24 @@ impl ChangesBuilder {
             commands: Default::default(),
             stock: Default::default(),
             unsupported_checks: Default::default(),
+            master_hosts: Default::default(),
             missing: Default::default(),
         };
         Self {
             changes,
             distinct: EqualChanges::default(),
+            updates: EqualUpdates::default(),
             leftovers: BTreeMap::new(),
             used_stale: BTreeSet::new(),
             warnings: BTreeMap::new(),
             has_more_warnings: false,
             bytes: 0,
         }
+    }
+
+    /// Makes this the summary of a patch run, or of its plan.
+    pub fn mark_as_patch(&mut self) {
+        self.changes.is_patch = true;
     }
 
     /// Returns the approximate size of the summary so far, in bytes.
@@ -144,6 +163,12 @@ impl ChangesBuilder {
                 None => format!("{LEFT_OUT}{HIGHSTATE_DISABLED}"),
             };
             self.bytes += list_under(&mut self.changes.errors, note, minion);
+            return;
+        }
+
+        // One minion must not make the plan too large to be rolled out to the others.
+        if self.changes.is_patch && outcome.value.to_string().len() > PATCH_BYTES_MAX {
+            self.bytes += list_under(&mut self.changes.errors, PATCH_TOO_LARGE.into(), minion);
             return;
         }
 
@@ -172,6 +197,9 @@ impl ChangesBuilder {
         }
 
         self.add_problems(minion, &outcome.value);
+        if outcome.value[PATCHED_TAG][RUNS_MASTER_KEY] == true {
+            self.changes.master_hosts.push(minion.clone());
+        }
 
         // Collect the commands that the minion's templates and states ran.
         let entries = outcome.value.as_object().into_iter().flat_map(|states| states.values());
@@ -218,7 +246,9 @@ impl ChangesBuilder {
 
         // Merge every state that is not unchanged with the equal results of other minions.
         for (position, state) in states.into_iter().enumerate() {
-            if state.status != StateStatus::Unchanged {
+            if self.changes.is_patch && position == 0 && state.patched_packages().is_some() {
+                self.bytes += self.updates.add(minion, state);
+            } else if state.status != StateStatus::Unchanged {
                 self.bytes += self.distinct.add(minion, position, state);
             }
         }
@@ -262,6 +292,7 @@ impl ChangesBuilder {
         }
 
         let mut distinct = self.distinct.finish();
+        distinct.extend(self.updates.finish().map(|change| (0, change)));
         let has_undone = distinct.iter().any(|(_, GroupedChange { state, .. })| {
             state.is_undo_step() && state.status == StateStatus::Changed && !state.in_undone_run
         });
@@ -450,6 +481,39 @@ mod tests {
         let states = parse_state_results(&expanded).unwrap();
         assert_eq!(states[0].irreversible.as_deref(), Some("it is a test"));
         assert_eq!([states[0].label(), states[200].label()], ["before the undo", "undone"]);
+    }
+
+    /// Summarises a patch plan in which the minion `web-N` upgrades the Nth list of `packages`.
+    fn patch_plan(packages: &[&str]) -> JobChanges {
+        let jid = "20260101000000000001".parse().unwrap();
+        let mut builder = ChangesBuilder::new(jid, Revisions::default(), Vec::new());
+        builder.mark_as_patch();
+        for (names, number) in packages.iter().zip(1..) {
+            let upgrade = |name| (name, json!({"old": "1", "new": "2"}));
+            let changes: Value = names.split(' ').map(upgrade).collect();
+            let value = json!({PATCHED_TAG: {"result": null, "changes": changes}});
+            let kind = OutcomeKind::Finished;
+            let outcome = Outcome { kind, success: true, retcode: 0, value, duration_ms: 0 };
+            builder.add(&format!("web-{number}").parse().unwrap(), &outcome);
+        }
+        builder.finish()
+    }
+
+    #[test]
+    fn a_patch_plan_lists_each_update_once_with_the_most_common_first() {
+        let plan = patch_plan(&["apache libc zlib", "libc zlib", "apache libc zlib"]);
+
+        let describe = |one: &GroupedChange| (one.minions.len(), one.state.details(9).join(", "));
+        let groups = Vec::from_iter(plan.changes.iter().map(describe));
+        assert_eq!(groups, [(3, "libc 1 -> 2, zlib 1 -> 2".into()), (2, "apache 1 -> 2".into())]);
+    }
+
+    #[test]
+    fn a_huge_patch_plan_fails_only_its_own_minion() {
+        let plan = patch_plan(&["libc", &"x".repeat(PATCH_BYTES_MAX)]);
+
+        assert_eq!(plan.errors[PATCH_TOO_LARGE][0].as_str(), "web-2");
+        assert_eq!(plan.changed_minions().len(), 1);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The list of minions, with the health and the connection of each.
 
+use crate::packages::PatchStatus;
 use crate::revisions::GoodRunView;
 use crate::{Coverage, Presence};
 use saltern_model::host::{DriftSummary, StateRun, UndoSummary};
@@ -18,7 +19,8 @@ use std::time::Duration;
 /// highstate that is up to one day late.
 pub const RECENT_RUN_PERIOD: Duration = Duration::from_secs(8 * 24 * 3600);
 
-/// A condition of a minion. A minion is either `healthy`, or has one or more of the others.
+/// A condition of a minion. A `healthy` minion has no other, except for the routine conditions
+/// `security_updates` and `reboot_needed`.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
@@ -38,8 +40,12 @@ pub enum Condition {
     Frozen,
     /// The minion has applied no states in the last eight days, so little is known about it.
     NoRecentRun,
-    /// The minion has none of the other conditions.
+    /// The minion has none of the conditions above.
     Healthy,
+    /// Security updates were pending when the host last listed its updates.
+    SecurityUpdates,
+    /// The host needed a reboot when it last reported its packages.
+    RebootNeeded,
 }
 
 /// The numbers of minions in each condition. A minion with several conditions counts for each.
@@ -47,7 +53,7 @@ pub enum Condition {
 pub struct MinionCounts {
     /// The number of minions.
     pub all: u32,
-    /// The number of minions without any other condition.
+    /// The number of minions without any other condition, apart from routine ones.
     pub healthy: u32,
     /// The number of minions with a failed state run.
     pub failed: u32,
@@ -65,6 +71,12 @@ pub struct MinionCounts {
     /// The number of minions that have applied no states in the last eight days.
     #[serde(default)]
     pub no_recent_run: u32,
+    /// The number of minions with pending security updates.
+    #[serde(default)]
+    pub security_updates: u32,
+    /// The number of minions that need a reboot.
+    #[serde(default)]
+    pub reboot_needed: u32,
 }
 
 /// The order of a list of minions. Minions that compare equal are ordered by id.
@@ -130,6 +142,9 @@ pub struct MinionView {
     /// The minion's conditions, with the most serious first. The list is never empty.
     #[serde(default)]
     pub conditions: Vec<Condition>,
+    /// The most urgent need of the host's packages.
+    #[serde(default)]
+    pub patch_status: PatchStatus,
     /// The operating system and its release, such as `Debian 12`, from the grains.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub os: Option<String>,
@@ -231,6 +246,7 @@ impl MinionView {
             masters: Vec::new(),
             presence,
             conditions: Vec::new(),
+            patch_status: PatchStatus::Unknown,
             os: None,
             address: None,
             labels: Labels::new(),
@@ -266,7 +282,7 @@ impl MinionView {
 
 impl Condition {
     /// All conditions, in the order in which counts are shown.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 10] = [
         Self::Healthy,
         Self::Failed,
         Self::Undone,
@@ -275,7 +291,15 @@ impl Condition {
         Self::Frozen,
         Self::LowDisk,
         Self::NoRecentRun,
+        Self::SecurityUpdates,
+        Self::RebootNeeded,
     ];
+
+    /// Returns whether healthy minions have the condition too. One advisory gives it to a whole
+    /// fleet, which must not hide the few minions that have failed.
+    pub fn is_routine(self) -> bool {
+        matches!(self, Self::SecurityUpdates | Self::RebootNeeded)
+    }
 
     /// Returns the name of the condition, as the API spells it.
     pub fn as_str(self) -> &'static str {
@@ -288,6 +312,8 @@ impl Condition {
             Self::Frozen => "frozen",
             Self::NoRecentRun => "no_recent_run",
             Self::Healthy => "healthy",
+            Self::SecurityUpdates => "security_updates",
+            Self::RebootNeeded => "reboot_needed",
         }
     }
 
@@ -296,6 +322,8 @@ impl Condition {
         match self {
             Self::LowDisk => "low on disk",
             Self::NoRecentRun => "without a recent run",
+            Self::SecurityUpdates => PatchStatus::SecurityUpdates.label(),
+            Self::RebootNeeded => PatchStatus::RebootNeeded.label(),
             Self::Undone
             | Self::Failed
             | Self::Offline
@@ -330,6 +358,8 @@ impl MinionCounts {
             Condition::Frozen => &mut self.frozen,
             Condition::NoRecentRun => &mut self.no_recent_run,
             Condition::Healthy => &mut self.healthy,
+            Condition::SecurityUpdates => &mut self.security_updates,
+            Condition::RebootNeeded => &mut self.reboot_needed,
         }
     }
 }

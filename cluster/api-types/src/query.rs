@@ -4,6 +4,7 @@
 //! A query that implements `Default` has no required parameter, so a call may omit it.
 
 use crate::minion::{Condition, MinionOrder};
+use crate::packages::PatchStatus;
 use crate::statistics::RankBy;
 use crate::{JobOutcome, Presence};
 use saltern_wire::event::Cursor;
@@ -155,6 +156,84 @@ impl MinionQuery {
         let Target { kind, expression, delimiter } = target;
         Self { target: Some(expression), kind: Some(kind), delimiter, ..Self::default() }
     }
+
+    /// Returns the parameters of the target.
+    pub fn selection(&self) -> TargetQuery {
+        TargetQuery {
+            target: self.target.clone(),
+            kind: self.kind,
+            delimiter: self.delimiter.clone(),
+        }
+    }
+}
+
+/// The parameters that select minions by a target.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct TargetQuery {
+    /// Only minions that match this target expression. The default is all minions.
+    pub target: Option<String>,
+    /// The type of `target`. The default is a compound expression.
+    pub kind: Option<TargetKind>,
+    /// The delimiter of a grain or pillar target. The default is a colon.
+    pub delimiter: Option<String>,
+}
+
+impl From<Target> for TargetQuery {
+    fn from(Target { kind, expression, delimiter }: Target) -> Self {
+        Self { target: Some(expression), kind: Some(kind), delimiter }
+    }
+}
+
+/// A search for installed packages.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct PackageSearchQuery {
+    /// The glob that the name of a package or of its source package must match.
+    pub name: String,
+    /// The minions to search.
+    #[serde(flatten)]
+    pub selection: TargetQuery,
+    /// Whether to name the minions. A page may then have fewer versions than `limit`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub minions: bool,
+    /// The value of `next` on the previous page.
+    pub after: Option<String>,
+    /// The maximum number of versions to return, from 1 to 1000. The default is 1000.
+    pub limit: Option<usize>,
+}
+
+/// Filters and paging for the patch statuses of minions.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct PatchStatusQuery {
+    /// The minions to list and to count.
+    #[serde(flatten)]
+    pub selection: TargetQuery,
+    /// Only minions with this status.
+    pub status: Option<PatchStatus>,
+    /// Only minions whose ids sort after this one.
+    pub after: Option<MinionId>,
+    /// The maximum number of minions to return, from 1 to 500. The default is 500.
+    pub limit: Option<usize>,
+}
+
+/// The filter for the packages of one minion.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct PackageListQuery {
+    /// Whether to list only the packages with a pending update.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub updates: bool,
+}
+
+/// Filters and paging for the changes to a minion's packages.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct PackageHistoryQuery {
+    /// Only changes since this time.
+    pub since: Option<LogicalTime>,
+    /// Only changes of the last so many milliseconds.
+    pub since_ms: Option<u64>,
+    /// The value of `next` on the previous page.
+    pub before: Option<u64>,
+    /// The maximum number of changes to return, from 1 to 5000. The default is all of them.
+    pub limit: Option<usize>,
 }
 
 /// Filters and paging for the last good revisions of minions.

@@ -10,7 +10,7 @@ use saltern_model::event::Event;
 use saltern_wire::event::Cursor;
 use saltern_wire::text::plural;
 use saltern_wire::time::human_millis;
-use saltern_wire::{LogicalTime, Value};
+use saltern_wire::{JobId, LogicalTime, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -261,6 +261,7 @@ pub fn skip_text(reason: SkipReason) -> &'static str {
         SkipReason::Missed => "missed",
         SkipReason::MaxRunning => "`maxrunning` reached",
         SkipReason::WindowClosed => "window closed",
+        SkipReason::UnfinishedRollout => "earlier rollout still open or frozen",
         SkipReason::OverQuota => "sender over its quota",
     }
 }
@@ -281,10 +282,20 @@ pub fn outcome_text(outcome: &ActionOutcome) -> String {
     match outcome {
         ActionOutcome::Opened(jid) => format!("opened job {jid}"),
         ActionOutcome::Started(jid) => format!("started call {jid}"),
-        ActionOutcome::Returned { jid, .. } => format!("call {jid} returned"),
+        ActionOutcome::Returned { jid, value, .. } => {
+            let ids = plan_and_rollout(&value.decode_opaque_or_note()).unwrap_or_default();
+            format!("call {jid} returned{ids}")
+        }
         ActionOutcome::Sent => "sent an event".to_owned(),
         ActionOutcome::Failed(message) => format!("failed: {message}"),
     }
+}
+
+/// Names the plan and the rollout in `returned`, if it is a value of `patch.run` or `rollout.run`.
+fn plan_and_rollout(returned: &Value) -> Option<String> {
+    let id = |key: &str| returned[key].as_str()?.parse::<JobId>().ok();
+    let rollout = id("rollout").map_or_else(|| "no rollout".into(), |id| format!("rollout {id}"));
+    Some(format!(" (plan {}, {rollout})", id("plan")?))
 }
 
 /// Describes the outcome of `action` and of its job, such as

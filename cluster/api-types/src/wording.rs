@@ -229,7 +229,8 @@ pub fn run_outcome_text(record: &ReactionRecord) -> String {
     let occurrences = record.occurrences.clone().unwrap_or_default();
     if let Some(reason) = record.skipped {
         let count = plural(occurrences.count, "occurrence");
-        return format!("skipped {count}: {}", skip_text(reason));
+        let rollout = occurrences.unfinished_rollout.map(|id| format!(" ({id})"));
+        return format!("skipped {count}: {}{}", skip_text(reason), rollout.unwrap_or_default());
     }
 
     let mut parts: Vec<String> = record.actions.iter().map(action_text).collect();

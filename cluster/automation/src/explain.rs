@@ -88,9 +88,10 @@ fn describe_skip(reason: SkipReason, row: Option<&Automation>, event: &Event) ->
         SkipReason::OverQuota => {
             "the sender behind the event had used up its quota; see `saltern doctor`".into()
         }
-        SkipReason::Missed | SkipReason::MaxRunning | SkipReason::WindowClosed => {
-            saltern_api_types::reactor::skip_text(reason).into()
-        }
+        SkipReason::Missed
+        | SkipReason::MaxRunning
+        | SkipReason::WindowClosed
+        | SkipReason::UnfinishedRollout => saltern_api_types::reactor::skip_text(reason).into(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Turns an operator's request into the waves of a rollout, and starts it.
+//! Turns the request of an operator or a runner into the waves of a rollout, and starts it.
 //!
 //! The first wave is the test of the change, so it gets the minions that can show a problem: those
 //! that the plan changes, and that are connected and not frozen.
@@ -10,14 +10,21 @@ use saltern_api_types::changes::JobChanges;
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_consensus::handle::ProposeRequest;
 use saltern_delivery::watch::{ViewError, changes};
-use saltern_model::access::{Actor, ReadScope};
+use saltern_model::access::{Actor, Grant, ReadScope};
 use saltern_model::automation::reaction::ActionOutcome;
+use saltern_model::automation::workflow::Starter;
 use saltern_model::freeze::name_some;
-use saltern_model::rollout::record::{RolloutExcerpt, Wave, removed_notice};
+use saltern_model::rollout::record::{
+    RolloutExcerpt, Wave, left_out_masters_notice, removed_notice,
+};
 use saltern_model::rollout::{RolloutPreview, RolloutRequest, RolloutSpec};
 use saltern_model::sealed_call::{seal_job_call, seal_url};
+use saltern_store::Tables;
 use saltern_store::command::{Applied, AutomationCommand, Command, CommandError, Reply};
 use saltern_wire::job::Job;
+use saltern_wire::master::{Role, majority};
+use saltern_wire::patch::{PATCHED, is_patch};
+use saltern_wire::plan::PlanId;
 use saltern_wire::state_call::is_undo;
 use saltern_wire::undo::ATTACHED_GRAIN;
 use saltern_wire::{JobId, LogIndex, MinionId, Ordinal, RequestId, cast, sensitive};
@@ -25,10 +32,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A rollout that is ready to be started.
-struct Draft {
-    spec: RolloutSpec,
-    waves: Vec<Wave>,
-    notices: Vec<String>,
+pub(crate) struct Draft {
+    pub(crate) spec: RolloutSpec,
+    pub(crate) waves: Vec<Wave>,
+    pub(crate) notices: Vec<String>,
 }
 
 /// Returns the waves that `request` would have if `actor` started it now.
@@ -37,9 +44,9 @@ pub(crate) async fn preview(
     actor: Actor,
     request: RolloutRequest,
 ) -> Result<RolloutPreview, ApiError> {
-    let Draft { spec, waves, mut notices } = draft(context, &actor, request).await?;
+    let Draft { spec, waves, mut notices } = draft_for_operator(context, &actor, request).await?;
     let tables = context.tables();
-    tables.check_rollout(&actor, &spec)?;
+    tables.check_rollout(&Starter::Operator(actor.clone()), &spec)?;
     notices.extend(tables.guard_notices(&spec));
     let promotion = tables.promotion_of(&actor, &spec);
     notices.extend(promotion.map(|promotion| promotion.forecast_text()));
@@ -49,7 +56,7 @@ pub(crate) async fn preview(
     let back_to =
         steps.map(|step| step.to_target(tables.sorted_names(&step.minions), None)).collect();
     let unplanned = waves.iter().fold(spec.minions, |rest, wave| rest - &wave.minions);
-    let unplanned = unplanned & tables.accepted_ordinals();
+    let unplanned = (unplanned - &spec.master_hosts) & tables.accepted_ordinals();
     Ok(RolloutPreview {
         plan: spec.request.plan,
         budget: cast::saturating::<u32>(spec.budget),
@@ -74,7 +81,7 @@ pub(crate) async fn start(
         return Ok((started_id(applied)?, revision));
     }
 
-    let Draft { spec, waves, .. } = draft(context, &actor, request).await?;
+    let Draft { spec, waves, .. } = draft_for_operator(context, &actor, request).await?;
     let command = AutomationCommand::StartRollout { spec: Box::new(spec), waves };
     let proposal =
         ProposeRequest::control(Command::Automation(command)).with_id(id).on_behalf_of(actor);
@@ -90,21 +97,45 @@ fn started_id(applied: Applied) -> Result<JobId, ApiError> {
     Ok(id)
 }
 
-/// Computes the rollout that `request` asks for. The permissions of `actor` are not checked.
-async fn draft(
+/// Computes the rollout of a plan that `actor` has reviewed.
+async fn draft_for_operator(
     context: &Context,
     actor: &Actor,
+    request: RolloutRequest,
+) -> Result<Draft, ApiError> {
+    let starter = Starter::Operator(actor.clone());
+    draft(context, &starter, &context.jobs.grant_of(actor), request, &BTreeSet::new()).await
+}
+
+/// Computes the rollout that `request` asks for. The `excluded` minions join no wave, and their
+/// results are ignored. `grant` has the permissions of `starter`, which are not checked here.
+pub(crate) async fn draft(
+    context: &Context,
+    starter: &Starter,
+    grant: &Grant,
     mut request: RolloutRequest,
+    excluded: &BTreeSet<MinionId>,
 ) -> Result<Draft, ApiError> {
     request.check().map_err(|error| invalid(error.to_string()))?;
     let tables = context.tables();
     let mut revisions = context.jobs.revisions_of_plan(request.plan)?;
-    let report = read_plan(context, actor, &request).await?;
-    let (Some(plan), Some(report)) = (tables.job(&request.plan.jid)?, report) else {
+    let who = starter.subject();
+    let report = read_plan(context, &who, request.plan).await?;
+    let (Some(plan), Some(mut report)) = (tables.job(&request.plan.jid)?, report) else {
         return Err(no_minions(&request));
     };
 
     refuse_undo(&plan.job)?;
+
+    // One broken host must not keep an update from the others.
+    let mut excluded = excluded.clone();
+    if report.is_patch {
+        excluded.extend(without_usable_plan(tables, &report).into_iter().cloned());
+        request.no_rollback = true;
+    }
+
+    let targeted: BTreeSet<MinionId> = tables.sorted_names(&plan.expected).into_iter().collect();
+    report.retain_minions(&(&targeted - &excluded));
 
     let accepted = &plan.expected & tables.accepted_ordinals();
     let stock = tables.stock_minions_among(&accepted);
@@ -119,12 +150,15 @@ async fn draft(
     request.plan = report.plan.unwrap_or(request.plan);
     let connected = context.presence.all();
     let minions: Vec<(Ordinal, MinionId)> = (tables.accepted().into_iter())
-        .filter(|(ordinal, _)| plan.expected.contains(ordinal.0))
+        .filter(|(ordinal, id)| plan.expected.contains(ordinal.0) && !excluded.contains(id))
         .collect();
-    let ordered = order(&minions, &report, &connected, &tables.frozen());
+    let mut ordered = order(&minions, &report, &connected, &tables.frozen_for_rollout_of(starter));
     if ordered.is_empty() {
         return Err(no_minions(&request));
     }
+
+    let (master_hosts, master_notice) =
+        place_master_hosts(context, &plan.job, &report, &mut ordered)?;
 
     let count = ordered.len() as u64;
     let mut rest = ordered.iter().copied();
@@ -136,20 +170,19 @@ async fn draft(
 
     // The starter's patterns apply to the plan's arguments, so they are sealed again.
     let keys = context.jobs.keys();
-    let grant = context.jobs.grant_of(actor);
     let mut call = plan.job.invocation();
     sensitive::open(&mut call.arguments, &mut call.keywords, keys)?;
     seal_job_call(&mut call, &grant.argument_regexes(), keys)?;
 
     let mut sealed_url = None;
     if let Some(url) = &mut request.check_url
-        && let Some(sealed) = seal_url(url, &grant, keys)?
+        && let Some(sealed) = seal_url(url, grant, keys)?
     {
         *url = sealed.to_string();
         sealed_url = Some(sealed);
     }
 
-    let unguarded = find_unguarded(context, actor, &request, minions).await?;
+    let unguarded = find_unguarded(context, &who, &request, minions).await?;
     let mut spec = RolloutSpec {
         id: context.jobs.new_jid(),
         budget: request.budget.slot_count(count),
@@ -164,15 +197,17 @@ async fn draft(
         back_to: Vec::new(),
         minions: plan.expected.clone(),
         unguarded,
+        master_hosts,
         earlier_runs: Vec::new(),
         excerpt: RolloutExcerpt::default(),
     }
     .with_excerpt();
 
     let mut notices = report.notices.clone();
+    notices.extend(master_notice);
     let removed = &spec.minions - tables.accepted_ordinals();
     notices.extend(removed_notice(&tables.sorted_names(&removed)));
-    let rollback = rollback::draft(context, actor, &spec, ordered.clone()).await?;
+    let rollback = rollback::draft(context, &who, grant, &spec, ordered.clone()).await?;
     spec.back_to = rollback.steps;
     spec.earlier_runs = rollback.earlier_runs;
     notices.extend(rollback.notices);
@@ -207,6 +242,59 @@ async fn draft(
     Ok(Draft { spec, waves, notices })
 }
 
+/// Returns the minions whose part of the plan `report` would fail a rollout, or have it refused.
+/// That includes a native minion that claims to be a stock one.
+pub(crate) fn without_usable_plan<'a>(
+    tables: &Tables,
+    report: &'a JobChanges,
+) -> BTreeSet<&'a MinionId> {
+    let is_stock = |id| tables.ordinal_of(id).is_some_and(|ordinal| tables.is_stock(ordinal));
+    let mut minions = report.failed_minions();
+    minions.extend(report.faulty.values().flatten());
+    minions.extend(report.stock.iter().filter(|id| !is_stock(*id)));
+    minions
+}
+
+/// Moves the minions that run masters to the end of `ordered`, if `plan` is a patch plan that
+/// changes them. Removes them if the cluster is too small to lose a voter. Returns their ordinals,
+/// and a notice.
+///
+/// Fails if that leaves no minion. Any minion can claim to run a master, so the claim must not keep
+/// the others from being patched.
+fn place_master_hosts(
+    context: &Context,
+    plan: &Job,
+    report: &JobChanges,
+    ordered: &mut Vec<u32>,
+) -> Result<(RoaringBitmap, Option<String>), ApiError> {
+    let tables = context.tables();
+    let changed = report.changed_minions();
+    let claimed = report.master_hosts.iter().filter(|id| changed.contains(id));
+    let claimed = claimed.filter_map(|id| tables.ordinal_of(id));
+    let claimed: RoaringBitmap = claimed.map(|ordinal| ordinal.0).collect();
+    let hosts = claimed & ordered.iter().collect::<RoaringBitmap>();
+    if hosts.is_empty() || !is_patch(&plan.function, &plan.keywords) {
+        return Ok((RoaringBitmap::new(), None));
+    }
+
+    let names = tables.sorted_names(&hosts);
+    let masters = tables.decoded_master_list().map(|list| list.masters).unwrap_or_default();
+    let voters = masters.iter().filter(|master| master.role == Role::Voter).count();
+    if voters > majority(voters) {
+        ordered.sort_by_key(|minion| hosts.contains(*minion));
+        let notice = format!(
+            "the hosts that run masters go last, one at a time, and only while the cluster can \
+             lose a voter: {}",
+            name_some(&names)
+        );
+        return Ok((hosts, Some(notice)));
+    }
+
+    ordered.retain(|minion| !hosts.contains(*minion));
+    let notice = left_out_masters_notice(&names);
+    if ordered.is_empty() { Err(invalid(notice)) } else { Ok((hosts, Some(notice))) }
+}
+
 /// Fails if `plan` is that of an undo, which has neither health checks nor revisions to go back to.
 fn refuse_undo(plan: &Job) -> Result<(), ApiError> {
     if !is_undo(&plan.function, &plan.keywords) {
@@ -223,7 +311,7 @@ fn refuse_undo(plan: &Job) -> Result<(), ApiError> {
 /// grains are read on a worker thread.
 async fn find_unguarded(
     context: &Context,
-    actor: &Actor,
+    who: &str,
     request: &RolloutRequest,
     minions: Vec<(Ordinal, MinionId)>,
 ) -> Result<RoaringBitmap, ApiError> {
@@ -243,7 +331,7 @@ async fn find_unguarded(
         }
         Ok(unguarded)
     };
-    context.jobs.matching().run(&actor.name, read).await?
+    context.jobs.matching().run(who, read).await?
 }
 
 /// Fails if the plan `report` has a state that cannot succeed. Its minions would apply their other
@@ -305,18 +393,17 @@ fn check_stock_minions(
     Ok(())
 }
 
-/// Reads the returns of the plan in `request`, which may be many and large, on a worker thread.
-async fn read_plan(
+/// Reads the returns of `plan`, which may be many and large, on a worker thread of `who`.
+pub(crate) async fn read_plan(
     context: &Context,
-    actor: &Actor,
-    request: &RolloutRequest,
+    who: &str,
+    plan: PlanId,
 ) -> Result<Option<JobChanges>, ApiError> {
     let tables = Arc::clone(context.replica.tables());
     let presence = context.presence.clone();
-    let plan = request.plan;
     let read = move || changes::changes(&tables, &presence, plan, &ReadScope::default());
 
-    context.jobs.matching().run(&actor.name, read).await?.map_err(|error| match error {
+    context.jobs.matching().run(who, read).await?.map_err(|error| match error {
         ViewError::Store(error) => error.into(),
         large @ ViewError::Large { .. } => invalid(large.to_string()),
     })
@@ -334,10 +421,14 @@ fn order(
     let without_changes: BTreeSet<&MinionId> =
         report.unchanged.iter().chain(report.errors.values().flatten()).collect();
 
+    // A host that a patch run only reboots tests no package.
+    let updates = report.changes.iter().filter(|change| change.state.function == PATCHED);
+    let updated: BTreeSet<&MinionId> = updates.flat_map(|change| &change.minions).collect();
+
     let mut planned: Vec<_> = minions.iter().filter(|(_, id)| !missing.contains(id)).collect();
     planned.sort_by_cached_key(|(ordinal, id)| {
         let is_unavailable = frozen.contains(ordinal.0) || !connected.contains(id);
-        (is_unavailable, without_changes.contains(id), id.clone())
+        (is_unavailable, without_changes.contains(id), !updated.contains(id), id.clone())
     });
     planned.into_iter().map(|(ordinal, _)| ordinal.0).collect()
 }
@@ -347,7 +438,8 @@ fn no_minions(request: &RolloutRequest) -> ApiError {
     ApiError::new(
         ApiErrorCode::NoMatch,
         format!(
-            "no accepted minion has returned for plan {plan}; make a new one with `saltern plan`"
+            "no accepted minion has a usable result for plan {plan}; make a new one with \
+             `saltern plan`"
         ),
     )
 }

@@ -2,7 +2,7 @@
 
 use crate::context::Context;
 use crate::kinds::schedule::{now_ms, plan_run};
-use crate::runners::{MapFileCall, plan_call};
+use crate::runners::{MapFileCall, RolloutCall, plan_call};
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_consensus::handle::ProposeRequest;
 use saltern_delivery::submit;
@@ -16,6 +16,7 @@ use saltern_wire::RequestId;
 use saltern_wire::event::Cursor;
 use saltern_wire::reaction::Request;
 use saltern_wire::runner::RunnerCall;
+use saltern_wire::runner::catalog::starts_rollout;
 
 /// Checks the job or the runner call of `definition`, if it is a schedule.
 pub(crate) fn check(context: &Context, definition: &Definition) -> Result<(), ApiError> {
@@ -26,12 +27,26 @@ pub(crate) fn check(context: &Context, definition: &Definition) -> Result<(), Ap
             (Err(ApiError::new(ApiErrorCode::Invalid, message)), "")
         }
         Request::Job(job) => (submit::check(job, SCHEDULE_USER), ""),
+        Request::Runner(call) if starts_rollout(&call.function) => {
+            (check_rollout(definition, call), "")
+        }
         Request::Runner(call) => (check_runner(context, call), RUNNER_HINT),
     };
 
     checked.map_err(|error| {
         let message = format!("cannot use schedule {:?}: {hint}{}", definition.id.0, error.message);
         ApiError::new(error.code, message)
+    })
+}
+
+/// Checks the arguments of the rollout `call`. A schedule may request no URL by default, so that
+/// permission is checked too.
+fn check_rollout(definition: &Definition, call: &RunnerCall) -> Result<(), ApiError> {
+    let Some(url) = RolloutCall::parse(call)?.options.check_url else { return Ok(()) };
+
+    definition.grant.may_request_url(&definition.subject(), &url).map_err(|denied| {
+        let refusal = AutomationRefusal::ScheduleDenied { denied: Box::new(denied) };
+        ApiError::new(ApiErrorCode::Invalid, refusal.to_string())
     })
 }
 
@@ -78,6 +93,14 @@ pub(crate) async fn run_now(
 
             let now_ms = now_ms(context)?;
             let decision = plan_run(context, &definition, schedule, now_ms, false).await?;
+            let occurrence = decision.occurrences.as_ref();
+            if let Some(rollout) = occurrence.and_then(|skipped| skipped.unfinished_rollout) {
+                let message = format!(
+                    "rollout {rollout} of schedule {id} is still open or frozen; see `saltern \
+                     rollout show {rollout}`"
+                );
+                return Err(ApiError::new(ApiErrorCode::Conflict, message));
+            }
             if decision.skipped.is_some() {
                 let message = AutomationRefusal::ScheduleBusy { name: id.0.clone() }.to_string();
                 return Err(ApiError::new(ApiErrorCode::Conflict, message));

@@ -34,9 +34,11 @@ use saltern_model::automation::reaction::SkipReason;
 use saltern_model::automation::workflow::{Workflow, WorkflowKind};
 use saltern_model::automation::{Automation, AutomationId, DefinitionKind};
 use saltern_model::rollout::record::Stage;
+use saltern_model::rollout::{Rollout, RolloutWait};
 use saltern_store::Tables;
-use saltern_store::view::UnfinishedJob;
-use saltern_wire::{JobId, LogicalTime, Ordinal, cast};
+use saltern_store::view::{MasterTurn, UnfinishedJob};
+use saltern_wire::runner::catalog::starts_rollout;
+use saltern_wire::{JobId, LogIndex, LogicalTime, Ordinal, cast};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -60,6 +62,10 @@ const LONG_STEP: Duration = Duration::from_secs(6 * 3600);
 /// The time after which work is stalled if it only waits for the leader to start its next step, or
 /// for a free job slot. It equals the lag from which a rule counts as behind (one minute).
 const LEADER_DELAY_MAX: Duration = Duration::from_millis(BEHIND_MS);
+
+/// The time after which a rollout is stalled if the cluster cannot lose a voter. It is twice the
+/// time that systemd gives a master to start.
+const VOTER_OUTAGE_MAX: Duration = Duration::from_secs(600);
 
 /// The time after which a returner whose writes fail is stalled. It has tried six times by then.
 const RETURNER_OUTAGE_MAX: Duration = Duration::from_secs(15);
@@ -422,7 +428,8 @@ impl Search<'_> {
         }
 
         // A parent makes no progress of its own while it waits for its children.
-        let is_parent = open.iter().any(|other| other.parent == Some(jid));
+        let is_parent =
+            starts_rollout(&summary.function) || open.iter().any(|other| other.parent == Some(jid));
         (!is_parent && self.now.since(summary.updated) >= LONG_STEP).then(|| Obstacle {
             since: summary.updated,
             waits_for: "an event, a runner or the next attempt of a step".into(),
@@ -460,7 +467,8 @@ impl Search<'_> {
                 let limit = request.run_time_max().unwrap_or_default().max(timeout);
                 let long_run = LONG_RUN.max(limit.saturating_add(LEADER_DELAY_MAX));
                 let search = Search { long_run, ..*self };
-                search.awaited_job(job, &self.tables.unfinished_minions(id))
+                let own = search.awaited_job(job, &self.tables.unfinished_minions(id));
+                own.or_else(|| search.master_host(&rollout, current))
             }
             Stage::Due(_) | Stage::CheckingUrl => {
                 let since = rollout.soak_end().unwrap_or(rollout.since);
@@ -468,6 +476,33 @@ impl Search<'_> {
                 is_overdue.then(|| Obstacle::leader(since, &format!("saltern rollout show {id}")))
             }
             Stage::AwaitingApproval | Stage::Ended(_) => None,
+        }
+    }
+
+    /// Returns the obstacle for the next master host of `rollout`, whose current job is `current`.
+    fn master_host(&self, rollout: &Rollout, current: JobId) -> Option<Obstacle> {
+        match self.tables.master_turn(rollout.spec.id)? {
+            MasterTurn::Offered => None,
+            MasterTurn::Behind { jid, minion } => {
+                let job = self.tables.unfinished_jobs().into_iter().find(|job| job.jid == jid)?;
+                self.overdue(&job, minion, job.offer_timeout)
+            }
+            MasterTurn::Due(_) => {
+                let hosts = rollout.spec.master_hosts.iter().take(MINIONS_EXAMINED_MAX);
+                let progress = hosts
+                    .filter_map(|host| self.tables.progress_of(&current, Ordinal(host)).ok()?);
+                let since = progress.map(|(_, since)| since).fold(rollout.since, Ord::max);
+
+                let is_stalled = self.now.since(since) >= VOTER_OUTAGE_MAX
+                    && !self.context.replica.can_lose_voter(LogIndex(0));
+                is_stalled.then(|| Obstacle {
+                    since,
+                    waits_for: RolloutWait::Voters.to_string(),
+                    remedy: "it needs three or more voters, all of them working; see `saltern \
+                             cluster status`"
+                        .into(),
+                })
+            }
         }
     }
 
@@ -481,8 +516,8 @@ impl Search<'_> {
         let parent_of = |jid: &JobId| self.tables.workflow(*jid)?.parent;
         let root = std::iter::successors(Some(workflow.jid), parent_of).take(PARENTS_MAX).last();
         let kind = match workflow.kind {
-            WorkflowKind::Orchestration => StallKind::Orchestration,
-            WorkflowKind::Rollout => StallKind::Rollout,
+            WorkflowKind::Rollout if workflow.parent.is_none() => StallKind::Rollout,
+            WorkflowKind::Orchestration | WorkflowKind::Rollout => StallKind::Orchestration,
         };
         (kind, root.unwrap_or(workflow.jid).to_string())
     }

@@ -36,11 +36,14 @@ pub async fn run_log_compaction(consensus: Consensus) {
 }
 
 /// Runs the background task that frees disk space which the tables, the log and the snapshots no
-/// longer need. It also fills the catalog of jobs. Never returns.
+/// longer need. It also fills the catalogs of jobs and of packages. Never returns.
 pub async fn run_space_reclamation(consensus: Consensus) {
     loop {
         if let Err(error) = fill_job_catalog(&consensus).await {
             tracing::debug!(%error, "cannot read the stored jobs to speed up searches; retrying");
+        }
+        if let Err(error) = update_package_catalog(&consensus).await {
+            tracing::debug!(%error, "cannot read the stored packages for searches; retrying");
         }
 
         tokio::time::sleep(RECLAIM_INTERVAL).await;
@@ -64,6 +67,17 @@ async fn fill_job_catalog(consensus: &Consensus) -> Result<(), StoreError> {
         filled?;
     }
     Ok(())
+}
+
+/// Reads new lists of packages into their catalog, so that a search has few left to read.
+async fn update_package_catalog(consensus: &Consensus) -> Result<(), StoreError> {
+    let machine = consensus.group().machine();
+    if !machine.tables().has_packages()? {
+        return Ok(());
+    }
+
+    let tables = std::sync::Arc::clone(machine.tables());
+    machine.disk_work().run(move || tables.update_package_catalog()).await.unwrap_or(Ok(()))
 }
 
 /// Frees the disk space of deleted jobs and purged log entries. Takes a new snapshot if the stored

@@ -56,6 +56,7 @@ pub(super) fn plan(notice: &str) -> JobChanges {
     });
 
     JobChanges {
+        is_patch: false,
         jid: plan_id().jid,
         plan: Some(plan_id()),
         revisions: Revisions::default(),
@@ -69,6 +70,7 @@ pub(super) fn plan(notice: &str) -> JobChanges {
         commands: BTreeMap::new(),
         stock: Vec::new(),
         unsupported_checks: BTreeMap::new(),
+        master_hosts: Vec::new(),
         missing: vec![MissingMinion::new(minion("web-2"), Progress::Waiting, String::new())],
         notices: vec![notice.to_owned()],
     }
@@ -165,7 +167,7 @@ pub(super) fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
         ("check", states::check_form(&admin, request_id())),
         ("apply?", confirm_plan(&plan(text)).expect("a page")),
         ("undo", undo::form_body(&admin, plan_id().jid, &scope, request_id())),
-        ("rollout options", rollout_start::form_body(&admin, plan_id(), &rollout_form)),
+        ("rollout options", rollout_start::form_body(&admin, plan_id(), &rollout_form, false)),
         (
             "rollout?",
             rollout_start::preview_body(&admin, &rollout_form, &rollout, &waves, request_id()),
@@ -217,6 +219,18 @@ fn the_page_of_an_undone_run_has_its_whole_report() {
     let html = states::distinct_changes(&report).into_string();
 
     assert!(html.contains("This run was undone.") && html.contains("not undone: nginx"), "{html}");
+}
+
+#[test]
+fn a_patch_plan_offers_only_a_rollout_without_a_rollback() {
+    let report = JobChanges { is_patch: true, ..plan("x") };
+
+    let links = plans::action_links(&report).into_string();
+    let options =
+        rollout_start::form_body(&viewer(Role::Admin), plan_id(), &Default::default(), true);
+
+    assert!(links.contains("Roll out…") && !links.contains("Apply…"), "{links}");
+    assert!(!options.into_string().contains("roll back"));
 }
 
 #[test]

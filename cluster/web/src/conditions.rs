@@ -4,6 +4,7 @@
 use crate::components::{Tone, badge, code, job_path, minion_path};
 use crate::html::Path;
 use crate::notices::prose;
+use crate::packages::packages_link;
 use crate::text::NO_VALUE;
 use maud::{Markup, html};
 use saltern_api_types::Presence;
@@ -29,7 +30,9 @@ pub(super) fn condition_tone(condition: Condition) -> Tone {
         Condition::Undone | Condition::LowDisk | Condition::Drifted | Condition::Frozen => {
             Tone::Warn
         }
-        Condition::NoRecentRun => Tone::Plain,
+        Condition::NoRecentRun | Condition::SecurityUpdates | Condition::RebootNeeded => {
+            Tone::Plain
+        }
     }
 }
 
@@ -96,6 +99,12 @@ pub(super) fn condition_reason(
                 } @else {
                     "No state run of this minion is known."
                 }
+            },
+            Condition::SecurityUpdates => {
+                (packages_link(&minion.id, "Security updates")) " are pending."
+            },
+            Condition::RebootNeeded => {
+                "The host " (packages_link(&minion.id, "needs a reboot")) "."
             },
             Condition::Healthy => {},
         }

@@ -216,7 +216,8 @@ fn troubled_minions(page: &MinionList, now: LogicalTime) -> Markup {
         return Markup::default();
     }
 
-    let troubled = page.minions.iter().filter(|minion| minion.conditions != [Condition::Healthy]);
+    let troubled =
+        page.minions.iter().filter(|minion| !minion.conditions.contains(&Condition::Healthy));
     let shown = troubled.clone().count();
     let caption = format!("{shown} of {}, most serious first", plural(count, "minion"));
     let rows = html! {

@@ -265,6 +265,7 @@ pub async fn show(
 
     let offers_undo = job.state == JobState::Done
         && job.applies_states()
+        && !saltern_wire::patch::is_patch(&job.function, &job.keywords)
         && undo::is_permitted(&api, &operator, &view.minions);
 
     // A state run is shown as its distinct changes. If its returns are too long to be compared,

@@ -51,6 +51,7 @@ mod navigation;
 mod notices;
 mod operations;
 mod orchestrations;
+mod packages;
 mod plans;
 mod rankings;
 mod reactor;
@@ -140,12 +141,15 @@ fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
         .route("/ui/minions/{id}", get(minion::graphs::show))
         .route("/ui/minions/{id}/states", get(minion::state_runs::show))
         .route("/ui/minions/{id}/jobs", get(minion::history::show))
+        .route("/ui/minions/{id}/packages", get(minion::packages::show))
         .route("/ui/minions/{id}/grains", get(minion::data::grains))
         .route("/ui/minions/{id}/mine", get(minion::data::mine))
         .route("/ui/minions/{id}/schedules", get(minion::schedules::show))
         .route("/ui/minions/{id}/connection", get(minion::connection::show))
         .route("/ui/inventory", get(minions::export))
         .route("/ui/statistics", get(statistics::show))
+        .route("/ui/packages", get(packages::show))
+        .route("/ui/packages/export", get(packages::export))
         .route("/ui/freezes", get(freezes::show))
         .route("/ui/keys", get(keys::list))
         .route("/ui/machines", get(machines::list))

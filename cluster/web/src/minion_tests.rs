@@ -7,6 +7,7 @@ use crate::minion::schedules::{self, Activity, Definitions};
 use crate::minion::state_runs::{self, Results};
 use crate::minion::{Frame, View, data, graphs, history, render_frame};
 use crate::minions::{self, Filter, Listing, MinionDetails};
+use crate::packages;
 use crate::session::Viewer;
 use crate::statistics::{self, Group};
 use crate::tests::{
@@ -16,6 +17,7 @@ use crate::work::Work;
 use maud::{Markup, html};
 use saltern_api::routes::statistics::Period;
 use saltern_api_types::minion::{Condition, MinionCounts, MinionList, MinionOrder, MinionView};
+use saltern_api_types::packages::PatchOverview;
 use saltern_api_types::statistics::{
     CheckStatus, FailingCheck, FilesystemUsage, Graph, GroupStatistics, HostStatistics,
     HostSummary, Line, Mark, MarkKind, RankBy, RankedHost, Ranking, Sparklines, Unit,
@@ -186,6 +188,36 @@ fn activity(text: &str, event: &Event) -> Activity {
     }
 }
 
+/// Returns the list of patch statuses, a search, and the packages of one minion.
+fn package_pages(text: &str) -> [Markup; 3] {
+    let status = json!({
+        "id": "web-1", "status": "unknown", "caveat": text, "reported": NOW, "installed": 1,
+        "running_kernel": text, "reboot_reasons": [text], "outdated_services": [text],
+    });
+    let package = json!({
+        "name": text, "architecture": text, "version": text, "source": text, "source_version": text,
+        "is_held": true, "status": "security_update", "count": 1, "minions": ["web-1"],
+        "update": {"name": text, "architecture": text, "version": text, "is_security": true},
+    });
+    let change = json!({"time": NOW, "name": text, "architecture": text, "old": text, "new": text});
+
+    // Each kind of response takes its own fields from this.
+    let overview = PatchOverview::default();
+    let all =
+        json!({"minion": status, "minions": [status], "packages": [package], "overview": overview});
+    let statuses = serde_json::from_value(all.clone()).expect("statuses");
+    let found = serde_json::from_value(all.clone()).expect("a search");
+    let list = serde_json::from_value(all).expect("packages");
+    let changes = [serde_json::from_value(change).expect("a change")];
+
+    let filter = packages::Filter { name: text.into(), target: text.into(), ..Default::default() };
+    [
+        html! { (packages::search_form(&filter)) (packages::statuses(&filter, &statuses)) },
+        packages::search_results(&filter, &found),
+        crate::minion::packages::body(&viewer(text), &list, &changes),
+    ]
+}
+
 /// Returns the name and body of each page about minions, with `text` in every field that comes from
 /// outside.
 pub(super) fn bodies(text: &str, event: &Event, mine: &[MineEntry]) -> Vec<(&'static str, Markup)> {
@@ -222,6 +254,8 @@ pub(super) fn bodies(text: &str, event: &Event, mine: &[MineEntry]) -> Vec<(&'st
         ConnectionChange { at: NOW, from: None, to: Some(text.to_owned()) },
     ];
 
+    let [patch_statuses, package_search, packages_of_minion] = package_pages(text);
+
     vec![
         ("home", home::body(&troubled_home(text), NOW)),
         ("minions", list),
@@ -230,6 +264,9 @@ pub(super) fn bodies(text: &str, event: &Event, mine: &[MineEntry]) -> Vec<(&'st
         ("minion's graphs", graphs::body(&frame, &sampled, period)),
         ("minion's states", state_runs::body(&frame, &runs, &[failed_run(text)])),
         ("minion's jobs", history::body(&frame, &jobs, Some(job_id()))),
+        ("minion's packages", packages_of_minion),
+        ("patch statuses", patch_statuses),
+        ("package search", package_search),
         ("minion's grains", data::grains_body(&frame, &changes)),
         ("minion's pillar", data::pillar_body(&frame, Ok(&json!({ text: text })))),
         ("minion's broken pillar", data::pillar_body(&frame, Err(&error))),
@@ -245,8 +282,10 @@ fn the_home_page_reports_no_problems_only_if_there_are_none() {
     assert!(is_calm(&calm_home()));
 
     for condition in Condition::ALL.into_iter().filter(|other| *other != Condition::Healthy) {
-        let home = Home { minions: list_of_one("x", &[condition]), ..calm_home() };
-        assert!(!is_calm(&home), "{condition:?}");
+        let mut conditions = vec![condition];
+        conditions.extend(condition.is_routine().then_some(Condition::Healthy));
+        let home = Home { minions: list_of_one("x", &conditions), ..calm_home() };
+        assert_eq!(is_calm(&home), condition.is_routine(), "{condition:?}");
     }
 
     let failed = JobSummary { state: JobState::Done, ..job_summary("x") };

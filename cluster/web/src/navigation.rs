@@ -18,6 +18,7 @@ const SECTIONS: &[(&str, &[Entry])] = &[
         &[
             Entry::new(Tab::Minions, "/ui/minions", "Minions"),
             Entry::new(Tab::Statistics, "/ui/statistics", "Statistics"),
+            Entry::new(Tab::Packages, "/ui/packages", "Packages"),
             Entry::new(Tab::Drift, "/ui/drift", "Drift"),
             Entry::new(Tab::Freezes, "/ui/freezes", "Freezes"),
             Entry::new(Tab::Keys, "/ui/keys", "Keys"),
@@ -74,6 +75,8 @@ pub enum Tab {
     Minions,
     /// Graphs of groups of minions.
     Statistics,
+    /// The patch status of minions, and the search for packages.
+    Packages,
     /// Changes on hosts since their states were applied.
     Drift,
     /// Minions on which state runs are stopped.

@@ -3,7 +3,7 @@
 //! **Invariant.** The form that applies a plan carries the plan id of the results on its own page.
 //! A minion that returns later is not part of that id, so no change is applied unseen.
 
-use crate::components::{fact, job_path};
+use crate::components::{fact, job_path, select_field};
 use crate::forms::{
     BatchFields, TargetFields, change_fields, checkbox, correctable, invalid, new_request_id,
     non_empty, parse_checkbox, parse_millis, problem_alert, text_field, with_problem_status,
@@ -25,6 +25,7 @@ use saltern_api_types::SubmitJobRequest;
 use saltern_api_types::changes::JobChanges;
 use saltern_api_types::undo::{guard_arguments, parse_period};
 use saltern_wire::function::split_command_line;
+use saltern_wire::patch::{PACKAGES_KEYWORD, PATCH_KEYWORD, REBOOT_KEYWORD};
 use saltern_wire::plan::PlanId;
 use saltern_wire::target::Target;
 use saltern_wire::text::plural;
@@ -48,6 +49,12 @@ pub struct PlanForm {
     leftovers: String,
     /// The checkbox that leaves out staged revisions.
     current: String,
+    /// The kind of updates to install. It makes the plan that of a patch run.
+    patch: String,
+    /// The globs of the packages to patch, separated by commas.
+    packages: String,
+    /// The condition under which a patch run reboots a host.
+    reboot: String,
 }
 
 /// The fields of the form that applies a plan.
@@ -77,7 +84,15 @@ impl PlanForm {
         let leftovers = parse_checkbox("leftovers", &self.leftovers)?;
         let at = non_empty(&self.at);
         let uses_staged = !parse_checkbox("current", &self.current)? && at.is_none();
-        let request = SubmitJobRequest::plan(self.target.parse()?, words, leftovers, at);
+        let mut request = SubmitJobRequest::plan(self.target.parse()?, words, leftovers, at);
+
+        for (name, value) in [
+            (PATCH_KEYWORD, &self.patch),
+            (PACKAGES_KEYWORD, &self.packages),
+            (REBOOT_KEYWORD, &self.reboot),
+        ] {
+            request.raw_arguments.extend(non_empty(value).map(|value| format!("{name}={value}")));
+        }
         Ok(request.with_staged(uses_staged, &[]))
     }
 }
@@ -179,11 +194,13 @@ pub(super) fn plan_path(plan: PlanId, action: &'static str) -> Path {
 pub(super) fn action_links(report: &JobChanges) -> Markup {
     html! {
         @if let Some(plan) = report.plan_with_changes() {
-            a id="apply" class="button" href=(plan_path(plan, "apply")) { "Apply…" }
-            " "
+            @if !report.is_patch {
+                a id="apply" class="button" href=(plan_path(plan, "apply")) { "Apply…" }
+                " "
+            }
             @if !report.is_undo() {
-                @let path = plan_path(plan, "rollout");
-                a id="roll-out" class="button quiet" href=(path) { "Roll out…" }
+                @let class = if report.is_patch { "button" } else { "button quiet" };
+                a id="roll-out" class=(class) href=(plan_path(plan, "rollout")) { "Roll out…" }
                 " "
             }
         }
@@ -194,22 +211,43 @@ pub(super) fn action_links(report: &JobChanges) -> Markup {
 pub(super) fn form_body(viewer: &Viewer, form: &PlanForm, request_id: RequestId) -> Markup {
     html! {
         p {
-            "A plan is a dry run that shows what the states would change. "
-            "You can review it, and then apply it or roll it out in waves."
+            @if form.patch.is_empty() {
+                "A plan is a dry run that shows what the states would change. "
+                "You can review it, and then apply it or roll it out in waves. You can also "
+                a href="/ui/plan?patch=security" { "plan a patch run" } "."
+            } @else {
+                "The plan of a patch run shows the versions that each host would install. "
+                "You can review it, and then roll it out in waves."
+            }
         }
         form class="column" method="post" action="/ui/plan" {
             (change_fields(viewer, request_id))
             (form.target.controls())
-            (text_field("sls", "States", &form.sls, "all states in the top file"))
-            p class="hint" {
-                "Separate SLS names and options with spaces, as in "
-                code { "nginx saltenv=dev" } "."
-            }
-            (text_field("at", "Revision of the state tree", &form.at, "the newest one"))
-            (checkbox("current", "Leave out staged revisions", &form.current))
-            (checkbox("leftovers", "Also list what the states no longer mention", &form.leftovers))
+            @if form.patch.is_empty() { (state_controls(form)) } @else { (patch_controls(form)) }
             p class="actions" { button id="do" { "Make a plan" } }
         }
+    }
+}
+
+fn state_controls(form: &PlanForm) -> Markup {
+    html! {
+        (text_field("sls", "States", &form.sls, "all states in the top file"))
+        p class="hint" {
+            "Separate SLS names and options with spaces, as in " code { "nginx saltenv=dev" } "."
+        }
+        (text_field("at", "Revision of the state tree", &form.at, "the newest one"))
+        (checkbox("current", "Leave out staged revisions", &form.current))
+        (checkbox("leftovers", "Also list what the states no longer mention", &form.leftovers))
+    }
+}
+
+fn patch_controls(form: &PlanForm) -> Markup {
+    let scopes = [("security", "Security updates"), ("all", "All updates")];
+    let policies = [("never", "Never"), ("if-needed", "If needed"), ("always", "Always")];
+    html! {
+        (select_field("patch", "Updates", &scopes, &form.patch))
+        (text_field("packages", "Packages, such as openssl,linux-*", &form.packages, "all"))
+        (select_field("reboot", "Reboot", &policies, &form.reboot))
     }
 }
 

@@ -13,6 +13,7 @@ use crate::long_lists::minion_list;
 use crate::notices::prose;
 use crate::plans::plan_path;
 use crate::session::{PostedForm, Viewer, redirect};
+use crate::titles::PlanOutline;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
@@ -211,17 +212,23 @@ fn form_page(
     form: &RolloutForm,
     problem: Option<&HttpError>,
 ) -> Response {
+    let is_patch = PlanOutline::read(api, plan.jid).is_some_and(|plan| plan.is_patch);
     let body = html! {
         (problem_alert(problem))
-        (form_body(viewer, plan, form))
+        (form_body(viewer, plan, form, is_patch))
     };
     let title = "Options of the rollout";
     let page = Page { title, tab: Tab::Rollouts, freshness: None, stream: None, body };
     with_problem_status(page.respond(api, viewer), problem)
 }
 
-/// Renders the form with the options for a rollout of `plan`.
-pub(super) fn form_body(viewer: &Viewer, plan: PlanId, form: &RolloutForm) -> Markup {
+/// Renders the form with the options for a rollout of `plan`. A patch run has no rollback.
+pub(super) fn form_body(
+    viewer: &Viewer,
+    plan: PlanId,
+    form: &RolloutForm,
+    is_patch: bool,
+) -> Markup {
     let default = RolloutRequest::new(plan);
     let waves: Vec<String> = default.waves.iter().map(ToString::to_string).collect();
     let budget = default.budget.to_string();
@@ -247,9 +254,12 @@ pub(super) fn form_body(viewer: &Viewer, plan: PlanId, form: &RolloutForm) -> Ma
             }
             (text_field("check", "URL to request after each wave", &form.check, "none"))
             (text_field("window", "Maintenance window", &form.window, "none"))
-            (text_field("back_to", "States to roll back to", &form.back_to, "the last good ones"))
-            (checkbox("undo_on_failure", "Undo a run that fails", &form.undo_on_failure))
-            (checkbox("no_rollback", "Do not roll back after a failure", &form.no_rollback))
+            @if !is_patch {
+                @let label = "States to roll back to";
+                (text_field("back_to", label, &form.back_to, "the last good ones"))
+                (checkbox("undo_on_failure", "Undo a run that fails", &form.undo_on_failure))
+                (checkbox("no_rollback", "Do not roll back after a failure", &form.no_rollback))
+            }
             (checkbox("approve", "Wait for approval before each later wave", &form.approve))
             p class="actions" {
                 button id="preview" name="step" value="preview" { "Show the waves" }
@@ -285,7 +295,7 @@ pub(super) fn preview_body(
         @for notice in &preview.notices { p class="alert warn" { (prose(notice)) } }
         @if !preview.unplanned.is_empty() {
             div class="alert warn" {
-                "In no wave, because they did not return for the plan: "
+                "In no wave, because they have no usable plan: "
                 (minion_list(&preview.unplanned))
             }
         }

@@ -84,7 +84,9 @@ pub async fn show(
 
     let entries = view.waves.iter().flat_map(|wave| &wave.minions);
     let minions: Vec<MinionId> = entries.map(|entry| entry.minion.clone()).collect();
+    let outline = PlanOutline::read(&api, view.summary.plan.jid);
     let offers_undo = view.summary.status.has_ended()
+        && !outline.as_ref().is_some_and(|plan| plan.is_patch)
         && view.summary.changed > 0
         && undo::is_permitted(&api, &operator, &minions);
 
@@ -95,7 +97,6 @@ pub async fn show(
     let changes = answer.map(|answer| answer.0.value);
     let body = show_body(&viewer, &view, changes.as_ref(), freshness.now(&api), offers_undo);
 
-    let outline = PlanOutline::read(&api, view.summary.plan.jid);
     let title = rollout_title(&view.summary, outline.as_ref());
     let page = Page {
         title: &title,
@@ -297,7 +298,7 @@ fn overview(viewer: &Viewer, view: &RolloutView, now: LogicalTime) -> Markup {
             (fact("Failed", html! { (summary.failed) " (budget " (summary.budget) ")" }))
             @if summary.skipped > 0 { (fact("Skipped", summary.skipped)) }
             @if !view.unplanned.is_empty() {
-                (fact("Did not return for the plan", minion_list(&view.unplanned)))
+                (fact("No usable plan", minion_list(&view.unplanned)))
             }
             (fact("Target", target_code(&summary.target)))
             (fact("Started by", &summary.user))

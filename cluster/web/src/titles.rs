@@ -5,6 +5,7 @@ use saltern_api::routes::Api;
 use saltern_api_types::JobSummary;
 use saltern_model::rollout::RolloutSummary;
 use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::patch::{self, PACKAGES_KEYWORD, PATCH_KEYWORD};
 use saltern_wire::plan::{APPLY_PLAN, DEPLOY, PLAN};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::text::{plural, truncate};
@@ -32,6 +33,8 @@ pub(super) struct PlanOutline {
     pub(super) target: String,
     /// The subject of the plan's revision of the states or of the pillar, whichever is newer.
     pub(super) subject: Option<String>,
+    /// Whether the plan is of a patch run.
+    pub(super) is_patch: bool,
 }
 
 impl PlanOutline {
@@ -64,7 +67,10 @@ impl PlanOutline {
             let mut earlier = environment.revisions().filter(|each| each.time <= record.opened);
             used.extend(earlier.find(|each| each.commit == *commit).cloned());
         }
-        let newest = used.into_iter().max_by_key(|revision| revision.time);
+
+        // No revision says what a patch run changes.
+        let is_patch = patch::is_patch(&job.function, &job.keywords);
+        let newest = used.into_iter().max_by_key(|revision| revision.time).filter(|_| !is_patch);
 
         Some(Self {
             states: states_text(&job.arguments, &job.keywords),
@@ -72,6 +78,7 @@ impl PlanOutline {
             subject: newest
                 .map(|revision| truncate(&revision.subject, SUBJECT_CHARS_MAX))
                 .filter(|subject| !subject.is_empty()),
+            is_patch,
         })
     }
 }
@@ -144,6 +151,13 @@ fn states_text(arguments: &[Value], keywords: &Map) -> String {
             count => format!("the undo of {count} jobs"),
         };
     }
+    if let Some(scope) = keywords.get(PATCH_KEYWORD).and_then(Value::as_str) {
+        let mut text = format!("{scope} updates");
+        if let Some(packages) = keywords.get(PACKAGES_KEYWORD).and_then(short_text) {
+            text += &format!(" for {packages}");
+        }
+        return if patch::may_reboot(keywords) { text + " with reboots" } else { text };
+    }
     main_argument(arguments, keywords).unwrap_or_else(|| "the highstate".to_owned())
 }
 
@@ -151,7 +165,11 @@ fn states_text(arguments: &[Value], keywords: &Map) -> String {
 /// is not a text, a number or a list of texts.
 fn main_argument(arguments: &[Value], keywords: &Map) -> Option<String> {
     let by_keyword = || MAIN_KEYWORDS.iter().find_map(|name| keywords.get(*name));
-    let text = match arguments.first().or_else(by_keyword)? {
+    short_text(arguments.first().or_else(by_keyword)?)
+}
+
+fn short_text(value: &Value) -> Option<String> {
+    let text = match value {
         Value::String(text) => text.split_whitespace().collect::<Vec<_>>().join(" "),
         Value::Number(number) => number.to_string(),
         Value::Array(items) => {
@@ -175,7 +193,7 @@ mod tests {
 
     fn outline() -> PlanOutline {
         let subject = Some("Raise the workers".to_owned());
-        PlanOutline { states: "nginx".into(), target: "web-*".into(), subject }
+        PlanOutline { states: "nginx".into(), target: "web-*".into(), subject, is_patch: false }
     }
 
     #[test]
@@ -193,6 +211,15 @@ mod tests {
         ] {
             assert_eq!(job_title(&job(function, arguments, Target::glob("web-*"))), expected);
         }
+    }
+
+    #[test]
+    fn a_patch_run_is_titled_by_its_updates_and_its_reboots() {
+        let keywords = json!({"patch": "security", "packages": "linux", "reboot": "if-needed"});
+        let keywords = serde_json::from_value(keywords).expect("a mapping");
+        let plan = JobSummary { keywords, ..job(PLAN, Vec::new(), Target::glob("web-*")) };
+
+        assert_eq!(job_title(&plan), "Plan of security updates for linux with reboots on web-*");
     }
 
     #[test]

@@ -7,7 +7,7 @@ use regex::Regex;
 use saltern_model::event_types::{EVENT_TYPES, EventType, Source, tag_matches};
 
 /// The source code that builds events.
-const EMITTERS: [&str; 13] = [
+const EMITTERS: [&str; 14] = [
     include_str!("../../../store/src/machine/automation/cloud/rows.rs"),
     include_str!("../../../cluster/delivery/src/watch/events.rs"),
     include_str!("../../../cluster/delivery/src/watch/presence.rs"),
@@ -20,6 +20,7 @@ const EMITTERS: [&str; 13] = [
     include_str!("../../../store/src/machine/automation/rollout/mod.rs"),
     include_str!("../../../store/src/machine/automation/runner.rs"),
     include_str!("../../../store/src/machine/event.rs"),
+    include_str!("../../../store/src/machine/packages.rs"),
     include_str!("../../../store/src/view/events.rs"),
 ];
 

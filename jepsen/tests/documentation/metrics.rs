@@ -8,18 +8,23 @@ use crate::page;
 use std::collections::BTreeSet;
 
 /// The name and the meaning of each label.
-const LABELS: [(&str, &str); 24] = [
+const LABELS: [(&str, &str); 25] = [
     ("account", "A minion, token or webhook that is over its quota. It is empty if there is none."),
     ("class", "The class of the HTTP status: `2xx`, `4xx`, `5xx` or `other`."),
     (
         "condition",
         "A minion's condition: `healthy`, `failed`, `undone`, `drifted`, `offline`, `frozen`, \
-         `low_disk` or `no_recent_run`.",
+         `low_disk`, `no_recent_run`, `security_updates` or `reboot_needed`.",
     ),
     ("database", "One of the master's two databases: `log` (the Raft log) or `state`."),
     ("event", "What happened to a connection, or to a minion that waits to connect."),
     ("kind", "The kind of work that is stalled, such as `schedule` or `batch`."),
     ("lane", "The queue through which a write enters the Raft log: `control` or `bulk`."),
+    (
+        "patch_status",
+        "The most urgent need of a minion's packages: `security_updates`, `reboot_needed`, \
+         `unknown`, `other_updates` or `up_to_date`.",
+    ),
     ("peer", "The name of another master."),
     ("phase", "The stage of a machine's life, such as `creating` or `created`."),
     (

@@ -40,6 +40,7 @@ fn requirement(runner: &Runner) -> &'static str {
         Work::ClearMine => "`runners`, and read access to the minions",
         Work::Http => "`urls`",
         Work::Orchestrate(Form::Execute) => "`runners`, and the permission for the job",
+        Work::Orchestrate(Form::Rollout) => "`runners`, and the permissions for the rollout",
         Work::UpdateFiles | Work::Sleep | Work::Orchestrate(_) | Work::ShowOrchestration => {
             "`runners`"
         }

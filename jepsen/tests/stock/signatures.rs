@@ -22,7 +22,7 @@ const ONLY_IN_SALTERN: &str = "
     modules/state.dismiss_leftovers modules/state.dismiss_owed modules/state.list_owed
     modules/state.list_undoable modules/state.plan modules/state.shadow modules/state.undo
     modules/statistics.sample modules/status.refusals modules/saltutil.ssh modules/test.fail
-    states/system.reboot
+    modules/pkg.inventory modules/pkg.reboot_reasons states/pkg.patched states/system.reboot
 ";
 
 /// The functions whose signatures differ on purpose.

@@ -72,6 +72,8 @@ async fn check_the_commands(fleet: &StockFleet) -> anyhow::Result<()> {
     let details = "stock (lacks the recommended cache_jobs, sign_pub_messages, state_queue)";
     let listed = [details, "master-1, master-2", "salt 3008"];
     shell.check_output("saltern minion list --wide", 0, &listed)?;
+    shell.check_output("saltern package status", 0, &["1 unknown", "a stock minion reports no"])?;
+    shell.check_output("saltern package search bash", 3, &["has no current data"])?;
     shell.check_output("saltern minion move web", 1, &["cannot be told to move"])?;
     shell.run("saltern key list | grep '^web  *accepted, stock '")?;
 

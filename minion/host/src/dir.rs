@@ -21,6 +21,7 @@
 //!   jobs/JID.{lock,started}   the marker files of a supervised job (see `supervisor`)
 //!   jobs/JID.{reboot,sealed}  a state run that continues after a reboot
 //!   startup_reboot            when `startup_states` last rebooted the host
+//!   package_refresh           when the package index is refreshed next (see `packages`)
 //!   output/JID   the recent output of a followed job, with secrets masked (see `live`)
 //!   programs/    the minion programs that masters have sent (see `saltern_states::upgrade`)
 //!   undo/        the undo journal, and the unconfirmed run (see `saltern_states::undo`)

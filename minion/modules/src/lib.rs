@@ -96,6 +96,7 @@ pub use beacon_states::beacon_config_of_state;
 pub use file::accumulated::Accumulators;
 pub use file::unified_diff;
 pub use module::module_run_calls;
+pub use pkg::package_watch_paths;
 pub use saltern_host::*;
 pub use schedule::schedule_keywords_of_state;
 pub use system::{REACTS_ONLY_ARGUMENT, REBOOT_STATE, RebootRequest};

@@ -253,7 +253,7 @@ pub(super) async fn periodic_mine_update(loop_handle: LoopHandle, context: Conte
             "cannot read all mine functions, so the mine keeps some previous values"
         );
     }
-    if functions.is_empty() || loop_handle.is_mine_in_blackout(&context).await {
+    if functions.is_empty() || loop_handle.is_in_blackout(&context, "mine.update").await {
         return;
     }
 

@@ -12,6 +12,8 @@ use super::template_answers::AnswerReports;
 use crate::attach::jittered;
 use crate::credit::{Credit, CreditCharge};
 use crate::delivery::{LoadedOutcome, ReturnsInFlight};
+use crate::packages::Reporter;
+use crate::statistics::Moment;
 use saltern_states::masters::READS_MAX;
 use saltern_wire::batch::SlotVerdict;
 use saltern_wire::cast;
@@ -92,6 +94,8 @@ enum CallPurpose {
     Statistics,
     /// The report of the last good revisions that has this number.
     LastGood(u64),
+    /// A report of the host's packages.
+    Packages,
     /// A call that the agent relays for a running function.
     Relayed(RelayedCall),
 }
@@ -123,6 +127,8 @@ pub(super) struct Calls {
     pub(super) answers: AnswerReports,
     /// The reports of the host's last good revisions.
     pub(super) last_good: LastGoodReports,
+    /// The reports of the host's packages.
+    pub(super) packages: Reporter,
     /// The end of the current backoff. No call is sent before this time.
     not_before: Duration,
     /// The pauses of the batched jobs whose claims must be repeated.
@@ -155,6 +161,7 @@ impl Calls {
             .into_iter()
             .chain(self.relayed.deadline())
             .chain(self.last_good.deadline(now))
+            .chain(self.packages.deadline(now))
             .chain(backoff_end)
             .chain(claim_pause_end)
             .chain(event_pause_end)
@@ -272,6 +279,7 @@ impl AgentCore {
 
         if subscribed {
             messages.extend(self.next_last_good(ordinal, now));
+            messages.extend(self.next_packages(ordinal, now));
         }
 
         // Pass on the calls that running functions make to the master.
@@ -310,6 +318,17 @@ impl AgentCore {
         let load = || saltern_states::last_good::load(disk, data_dir, cluster);
         let (call, number) = self.calls.last_good.next_call(recipient, load, now)?;
         Some(self.begin_call(call, CallPurpose::LastGood(number), now))
+    }
+
+    /// Returns the report of packages for the key `ordinal`, if one is due and none is in flight.
+    fn next_packages(&mut self, ordinal: Ordinal, now: Duration) -> Option<ToMaster> {
+        if self.calls.count_in_flight(|purpose| matches!(purpose, CallPurpose::Packages)) > 0 {
+            return None;
+        }
+
+        let recipient = (self.rules.trust.generation(), ordinal);
+        let call = self.calls.packages.next_call(recipient, Moment::of(self.io.clock.as_ref()))?;
+        Some(self.begin_call(call, CallPurpose::Packages, now))
     }
 
     /// Returns the call with the oldest waiting events, if it may be sent now. Only one such call
@@ -459,6 +478,7 @@ impl AgentCore {
             | CallPurpose::Run(_)
             | CallPurpose::Statistics
             | CallPurpose::LastGood(_)
+            | CallPurpose::Packages
             | CallPurpose::Relayed(_) => None,
         });
         (bytes + parts * RETURN_PART_OVERHEAD_BYTES as u64).saturating_sub(in_flight.sum())
@@ -529,8 +549,10 @@ impl AgentCore {
 
         for sequence in expired {
             if let Some(call) = self.calls.in_flight.remove(&sequence) {
-                let is_optional =
-                    matches!(call.purpose, CallPurpose::Statistics | CallPurpose::LastGood(_));
+                let is_optional = matches!(
+                    call.purpose,
+                    CallPurpose::Statistics | CallPurpose::LastGood(_) | CallPurpose::Packages
+                );
                 self.handle_unanswered(call.purpose);
                 if is_optional {
                     continue;
@@ -554,7 +576,7 @@ impl AgentCore {
             // The jobs are still in `to_accept` or `to_claim`, and the events in their outbox.
             CallPurpose::Accept(_) | CallPurpose::Claim(_) | CallPurpose::Events(_) => {}
             // These reports are repeated until they have a response.
-            CallPurpose::Run(_) | CallPurpose::LastGood(_) => {}
+            CallPurpose::Run(_) | CallPurpose::LastGood(_) | CallPurpose::Packages => {}
             CallPurpose::Return(flight, charge) => {
                 self.calls.credit.release(charge);
                 self.delivery.handle_failed(&flight);
@@ -609,9 +631,13 @@ impl AgentCore {
             return;
         }
 
-        // This report has its own pauses, so that it never delays a return.
+        // These reports have their own pauses, so that they never delay a return.
         if let CallPurpose::LastGood(number) = purpose {
             self.calls.last_good.handle_reply(number, result, now);
+            return;
+        }
+        if let CallPurpose::Packages = purpose {
+            self.calls.packages.handle_reply(result, now);
             return;
         }
 
@@ -762,6 +788,10 @@ impl AgentCore {
             CallPurpose::LastGood(number) => {
                 let refusal = Err(CallError::Invalid(reason.to_owned()));
                 self.calls.last_good.handle_reply(number, refusal, self.io.clock.monotonic());
+            }
+            CallPurpose::Packages => {
+                let refusal = Err(CallError::Invalid(reason.to_owned()));
+                self.calls.packages.handle_reply(refusal, self.io.clock.monotonic());
             }
             CallPurpose::Mine(stamps) => self.mine.handle_invalid(&stamps, reason),
             CallPurpose::Relayed(relayed) => relayed.refuse(reason),

@@ -42,10 +42,10 @@ impl AgentCore {
 }
 
 impl LoopHandle {
-    /// Returns whether a blackout forbids the periodic update of the mine.
-    pub(super) async fn is_mine_in_blackout(&self, context: &Context) -> bool {
+    /// Returns whether a blackout forbids the agent to call `function` by itself.
+    pub(super) async fn is_in_blackout(&self, context: &Context, function: &str) -> bool {
         let Some(location) = self.executor.location() else { return false };
-        let call = Invocation { function: "mine.update".into(), ..Invocation::default() };
+        let call = Invocation { function: function.into(), ..Invocation::default() };
         blackout_refusal(context, &self.states, &location, &call).await.is_some()
     }
 

@@ -9,6 +9,7 @@ use super::calls::Calls;
 use super::grain_store::GrainStore;
 use super::loop_handle::{LoopHandle, LoopRequest};
 use super::outcomes::PendingCleanup;
+use super::packages::{FinishedCollection, PackageWatch};
 use super::revocation::Revocation;
 use super::scheduler::ScheduledRuns;
 use super::stall::StallDetector;
@@ -91,6 +92,8 @@ pub(super) enum FinishedWork {
     InAgent(JobId, Outcome),
     /// A sample of the host's statistics.
     Sample(Box<FinishedSample>),
+    /// A collection of the host's packages.
+    Packages(Box<FinishedCollection>),
     /// The result of an attempt to carry out a deferred `saltutil.revoke_auth`.
     Revocation(PeerCallId, Result<(), MasterCallError>),
     /// The end of a background operation that reports its own result, such as a mine update.
@@ -153,6 +156,8 @@ pub(super) struct AgentCore {
     pub(super) scheduled: ScheduledRuns,
     /// The host's statistics, or `None` if this minion samples none.
     pub(super) sampling: Option<Sampling>,
+    /// The watch on the host's packages, or `None` if this minion collects none.
+    pub(super) packages: Option<PackageWatch>,
     pub(super) running: BTreeMap<JobId, RunningJob>,
     /// The time at which the minion last connected to a master for its primary session.
     pub(super) connected_at: Duration,
@@ -339,6 +344,7 @@ impl AgentCore {
             revocation: None,
             futures: FuturesUnordered::new(),
             sampling,
+            packages: PackageWatch::open(&config, &dir, executor.as_ref()),
             definitions,
             config,
             io,
@@ -717,6 +723,7 @@ impl AgentCore {
             }
             FinishedWork::InAgent(jid, outcome) => self.store_outcome(jid, outcome),
             FinishedWork::Sample(finished) => self.handle_sample(*finished),
+            FinishedWork::Packages(finished) => self.handle_collection(*finished),
             FinishedWork::Revocation(id, result) => self.handle_revocation_result(id, result),
             FinishedWork::Nothing => {}
         }
@@ -744,6 +751,7 @@ impl AgentCore {
 
         self.poll_schedules(now);
         self.poll_statistics(now);
+        self.poll_packages(now);
         self.poll_revocation(now);
 
         // Update the reported progress of state runs, and schedule the next update.
@@ -817,6 +825,7 @@ impl AgentCore {
             .chain(self.settling.deadline())
             .chain(self.revocation.as_ref().and_then(Revocation::deadline))
             .chain(self.sampling.as_ref().and_then(Sampling::deadline))
+            .chain(self.packages.as_ref().and_then(|watch| watch.next_check))
             .min()
     }
 

@@ -16,6 +16,7 @@
 //! - `masterless` stands in for the masters of a minion that has none.
 //! - `beacons` connects the beacons to the loop.
 //! - `statistics` starts the samples of the host's statistics, and sends their rows.
+//! - `packages` starts the collections of the host's packages.
 //! - `calls` sends requests to the master and handles the responses.
 //! - `agent_functions` implements the functions that run inside the agent, such as `mine.*`,
 //!   `saltutil.*` and `grains.setval`. They reach the loop through `loop_handle`.
@@ -43,6 +44,7 @@ mod loop_handle;
 mod loop_requests;
 mod masterless;
 mod outcomes;
+mod packages;
 mod reboot;
 mod relay;
 mod revocation;

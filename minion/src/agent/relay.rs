@@ -133,6 +133,7 @@ impl RelayQueue {
                 | Call::Events(_)
                 | Call::ScheduledRun { .. }
                 | Call::Statistics(_)
+                | Call::Packages(_)
         ) {
             relayed.refuse(
                 "a function tried to send a report that only the minion process is allowed to \

@@ -227,6 +227,20 @@ saltern_config_loader::keys! {
             beacons: Map,
         }
 
+        section "Packages" {
+            /// Whether the minion reports its installed packages, its pending updates and its need
+            /// for a reboot. With `false`, the host's patch status is unknown, and the minion does
+            /// not refresh the package index. For a host of `saltern ssh attach`, the default is
+            /// `false`.
+            #[key(Boolean, default = "true")]
+            package_inventory: bool,
+
+            /// Whether the minion refreshes the package index once a day. It never does so in
+            /// shadow mode. A host's patch status is unknown once its index is three days old.
+            #[key(Boolean, default = "true")]
+            package_refresh: bool,
+        }
+
         section "Statistics" {
             /// Whether the minion samples the statistics of its host and sends them to the masters.
             /// With `false`, it also runs no Munin or Nagios plugins, and the beacon `statistic`

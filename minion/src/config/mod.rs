@@ -73,6 +73,10 @@ pub struct Config {
     pub collectors: CollectorConfig,
     /// The time between two samples of the host's statistics. With `None`, the minion takes none.
     pub statistics_interval: Option<Duration>,
+    /// Whether the minion reports its packages.
+    pub package_inventory: bool,
+    /// Whether a minion that reports its packages also refreshes their index.
+    pub package_refresh: bool,
     /// The grains set by the operator. They override the grains detected on the host.
     pub grains: Map,
     /// The minion's region, using the same names as the masters, or empty if not configured. The
@@ -226,6 +230,8 @@ impl Config {
             beacons: Map::new(),
             collectors: CollectorConfig::default(),
             statistics_interval: Some(Duration::from_secs(60)),
+            package_inventory: true,
+            package_refresh: true,
             grains: Map::new(),
             region: String::new(),
             zone: String::new(),

@@ -371,7 +371,7 @@ impl Rules {
         // No operator would repeat an automatic job, so a busy minion leaves it on offer.
         if let Some(running) = capacity.too_many_running
             && !is_exempt
-            && RunSource::of(&job) == RunSource::Automatic
+            && RunSource::of(&job).is_automatic()
             && job.peer.is_none()
         {
             return vec![Action::Ignore(Some(jid), IgnoreReason::Busy(running))];

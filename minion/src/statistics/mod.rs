@@ -31,7 +31,7 @@ pub use saltern_collectors::Sample;
 pub(crate) use backlog::{Backlog, Moment};
 pub(crate) use columns::Columns;
 pub(crate) use newest::{NewestRow, SAMPLE_FUNCTION, SampledRow, sample_locally};
-pub(crate) use timing::Timing;
+pub(crate) use timing::{Timing, host_hash};
 
 use saltern_collectors::Collectors;
 

@@ -31,11 +31,9 @@ pub(crate) struct Timing {
 impl Timing {
     /// Creates the schedule of the minion `id`, whose first sample is due at once.
     pub(crate) fn new(id: &MinionId, interval: Duration) -> Self {
-        let mut hash = [0; 8];
-        hash.copy_from_slice(&blake3::hash(id.as_str().as_bytes()).as_bytes()[..8]);
         Self {
             interval_ms: cast::millis(interval).max(SPACING_MS_MIN),
-            host_hash: u64::from_be_bytes(hash),
+            host_hash: host_hash(id),
             has_sampled: false,
             due: Duration::ZERO,
         }
@@ -66,4 +64,11 @@ impl Timing {
     pub(crate) fn resend_delay(&self) -> Duration {
         Duration::from_millis(self.host_hash % RESEND_SPREAD_MS)
     }
+}
+
+/// Returns a hash of `id`, by which a fleet spreads its periodic work.
+pub(crate) fn host_hash(id: &MinionId) -> u64 {
+    let mut hash = [0; 8];
+    hash.copy_from_slice(&blake3::hash(id.as_str().as_bytes()).as_bytes()[..8]);
+    u64::from_be_bytes(hash)
 }

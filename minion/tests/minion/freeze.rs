@@ -133,6 +133,7 @@ fn a_freeze_of_automatic_runs_leaves_out_only_those_that_have_not_started() {
 
     for (source, answers) in [
         (RunSource::Operator, vec![frozen()]),
+        (RunSource::AutomaticWave, vec![frozen()]),
         (RunSource::Automatic, vec![answer(false), frozen()]),
     ] {
         let (files, retcode, value) = apply_from(source, answers);

@@ -30,7 +30,7 @@ impl MinionProcess {
     fn start_with_faults(cluster: &FakeCluster, root: &Path, faults: &str) -> Self {
         let config = cluster.config(root, &[1]);
         let yaml = format!(
-            "id: {}\nmaster: '{}'\nca_fingerprint: {}\ndata_dir: {}\n",
+            "id: {}\nmaster: '{}'\nca_fingerprint: {}\ndata_dir: {}\npackage_inventory: false\n",
             config.id,
             config.masters[0],
             config.ca_fingerprint.expect("set"),

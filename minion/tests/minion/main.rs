@@ -15,6 +15,7 @@ mod idle;
 mod killed;
 mod long;
 mod masterless;
+mod packages;
 mod prefetch;
 mod provisioning;
 mod publish;

@@ -551,6 +551,21 @@ groups:
             still needed, start it with `saltern automation run`.
           runbook: ops/docs/runbook/schedule.md
 
+      - alert: SalternScheduledRolloutSkipped
+        expr: >-
+          max by (job, schedule) (saltern_schedule_rollout_skipped
+          and on (job, instance) saltern_quorum_fresh == 1) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: the schedule {{ $labels.schedule }} has skipped a rollout
+          description: >-
+            Its earlier rollout was still open, or had stopped and was not unfrozen. Run `saltern
+            automation history` to find that rollout.
+          runbook: ops/docs/runbook/schedule.md
+
       - alert: SalternScheduleAhead
         expr: >-
           max by (job, schedule) (saltern_schedule_ahead
@@ -790,6 +805,21 @@ groups:
             A plan has found drift, and no run has fixed it for an hour. Run `saltern minion
             list --condition drifted` to find the minions.
           runbook: ops/docs/runbook/failed-minions.md
+
+      - alert: SalternPackageDataStale
+        expr: >-
+          max by (job) (saltern_package_stale_minions
+          and on (job, instance) saltern_quorum_fresh == 1) > 0
+        for: 6h
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: some minions cannot check for updates
+          description: >-
+            These minions are connected, but do not find out about new security updates. Run
+            `saltern package status --status unknown` to see why.
+          runbook: ops/docs/runbook/package-data.md
 
       - alert: SalternStatesFailed
         expr: >-

@@ -964,6 +964,27 @@ tests:
                 clocks with `saltern doctor`.
               runbook: ops/docs/runbook/clock.md
 
+  - name: the schedule shop has skipped a rollout
+    interval: 1m
+    input_series:
+      - series: saltern_schedule_rollout_skipped{job="saltern", instance="m1", schedule="shop"}
+        values: 0x5 1x90
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x95
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternScheduledRolloutSkipped
+      - eval_time: 15m
+        alertname: SalternScheduledRolloutSkipped
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, schedule: shop }
+            exp_annotations:
+              summary: "saltern: the schedule shop has skipped a rollout"
+              description: >-
+                Its earlier rollout was still open, or had stopped and was not unfrozen. Run
+                `saltern automation history` to find that rollout.
+              runbook: ops/docs/runbook/schedule.md
+
   - name: the schedule shop is ahead of the clock
     interval: 1m
     input_series:
@@ -1363,6 +1384,27 @@ tests:
                 A plan has found drift, and no run has fixed it for an hour. Run `saltern minion
                 list --condition drifted` to find the minions.
               runbook: ops/docs/runbook/failed-minions.md
+
+  - name: some minions cannot check for updates
+    interval: 1m
+    input_series:
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x400
+      - series: saltern_package_stale_minions{job="saltern", instance="m1"}
+        values: 0x5 2x395
+    alert_rule_test:
+      - eval_time: 300m
+        alertname: SalternPackageDataStale
+      - eval_time: 370m
+        alertname: SalternPackageDataStale
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern }
+            exp_annotations:
+              summary: "saltern: some minions cannot check for updates"
+              description: >-
+                These minions are connected, but do not find out about new security updates. Run
+                `saltern package status --status unknown` to see why.
+              runbook: ops/docs/runbook/package-data.md
 
   - name: states have failed
     interval: 1m

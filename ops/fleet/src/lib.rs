@@ -444,6 +444,13 @@ impl Fleet {
             let _ = writeln!(text, "transport: {}", minion.transport.name());
         }
 
+        // These minions share the developer's machine, whose package index they must leave alone.
+        for key in ["package_inventory:", "package_refresh:"] {
+            if !self.plan.minion_extra.contains(key) {
+                let _ = writeln!(text, "{key} false");
+            }
+        }
+
         let data = minion.data();
         let _ = write!(
             text,

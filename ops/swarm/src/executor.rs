@@ -9,6 +9,7 @@ use crate::call_scheduler::CallScheduler;
 use crate::orders::MARK_LEN_MAX;
 use crate::states::RootedStateRunner;
 use crate::synthetic_host::SyntheticHost;
+use crate::synthetic_packages::SyntheticPackages;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -16,6 +17,7 @@ use saltern_minion::config::Config;
 use saltern_minion::executor::{Executor, InProcess, JobSpec};
 use saltern_minion::modules::{self, Context, FunctionError, Invocation};
 use saltern_minion::outbox;
+use saltern_minion::packages::PackageSource;
 use saltern_minion::statistics::Sampler;
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::io::{Clock, Disk};
@@ -190,6 +192,10 @@ impl Executor for HarmlessExecutor {
 
     fn sampler(&self, config: &Config, clock: Arc<dyn Clock>) -> Option<Box<dyn Sampler>> {
         Some(Box::new(SyntheticHost::new(&config.id, clock)))
+    }
+
+    fn packages(&self, config: &Config) -> Option<Arc<dyn PackageSource>> {
+        Some(Arc::new(SyntheticPackages::of(config)?))
     }
 
     fn call(&self, context: Context, call: Invocation) -> BoxFuture<'static, Outcome> {

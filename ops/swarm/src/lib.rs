@@ -45,6 +45,7 @@ pub mod states;
 pub mod status_table;
 pub mod supervisor;
 pub mod synthetic_host;
+pub mod synthetic_packages;
 pub mod worker;
 
 use saltern_minion::config::Config;

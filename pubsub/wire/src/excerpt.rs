@@ -12,7 +12,7 @@ use crate::function::Invocation;
 use crate::plan::{AT_KEYWORD, PLAN, STAGED_KEYWORD, deployment_scope};
 use crate::state_call::StateCall;
 use crate::stock::MinionKind;
-use crate::{JobId, Map, catalog};
+use crate::{JobId, Map, catalog, patch};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -172,6 +172,16 @@ impl DescribedCall {
         let mut dry = real.clone();
         dry.call.keywords.insert("test".into(), true.into());
         vec![real, dry]
+    }
+
+    /// Returns the further calls for which a call of `function` with `keywords` needs a permission,
+    /// because it applies a patch plan. This does not read the catalog.
+    pub fn of_patch(function: &str, keywords: &Map) -> Vec<Self> {
+        let describe = |state: &str| {
+            let call = Invocation { function: state.into(), ..Invocation::default() };
+            Self { call, parameters: Vec::new(), excesses: Vec::new() }
+        };
+        patch::applied_states(function, keywords).into_iter().map(describe).collect()
     }
 
     /// Returns the placeholder for an arbitrary command. No argument pattern allows its keyword, so

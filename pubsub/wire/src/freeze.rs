@@ -15,8 +15,9 @@
 
 use crate::excerpt::DescribedCall;
 use crate::function::Invocation;
+use crate::id::WorkflowKind;
 use crate::job::Job;
-use crate::plan::{DEPLOY, STARTUP_KEYWORD};
+use crate::plan::{APPLY_PLAN, DEPLOY, STARTUP_KEYWORD};
 use crate::{JobId, LEFT_OUT, LogicalTime};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -95,12 +96,19 @@ pub enum RunSource {
     Automatic,
     /// `salt-call` outside any job, which an operator or cron may have started.
     Local,
+    /// A wave of a rollout that a schedule or a rule has started. The masters have applied the
+    /// freezes of automatic runs, other than the rollout's own, when they gave the minion its turn.
+    AutomaticWave,
 }
 
 impl RunSource {
     /// Returns the source of the state runs in `job`.
     pub fn of(job: &Job) -> Self {
-        if job.cause.as_ref().is_some_and(|cause| cause.is_automatic())
+        let automatic = job.cause.as_ref().filter(|cause| cause.is_automatic());
+        if let Some((WorkflowKind::Rollout, _)) = automatic.and_then(|cause| cause.workflow()) {
+            // A rollback repairs a host, so what keeps the change away must not stop it.
+            if job.function == APPLY_PLAN { Self::AutomaticWave } else { Self::Operator }
+        } else if automatic.is_some()
             || job.peer.is_some()
             || job.scheduled.is_some()
             || job.keywords.contains_key(STARTUP_KEYWORD)
@@ -111,6 +119,11 @@ impl RunSource {
         } else {
             Self::Operator
         }
+    }
+
+    /// Returns whether it is certain that no operator has started the run.
+    pub fn is_automatic(self) -> bool {
+        matches!(self, Self::Automatic | Self::AutomaticWave)
     }
 
     /// Returns whether this is [`Self::Operator`].
@@ -129,7 +142,9 @@ impl Freeze {
                 opened < self.since || now.since(opened) > CATCH_UP_AFTER
             }
             // After a restore, `salt-call` from cron would bring the backup's states to the host.
-            (Blocks::AutomaticRuns, RunSource::Local) => self.owner == FreezeOwner::Restore,
+            (Blocks::AutomaticRuns, RunSource::Local | RunSource::AutomaticWave) => {
+                self.owner == FreezeOwner::Restore
+            }
         }
     }
 

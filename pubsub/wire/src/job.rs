@@ -150,9 +150,12 @@ impl Job {
         Signed::new(self, master)
     }
 
-    /// Returns the calls that need a permission: the job's own, followed by the nested ones.
+    /// Returns the calls that need a permission: the job's own, followed by the nested ones and by
+    /// the states of a patch run.
     pub fn calls(&self) -> Vec<DescribedCall> {
-        self.excerpt.describe(self.invocation(), &self.nested)
+        let mut calls = self.excerpt.describe(self.invocation(), &self.nested);
+        calls.extend(DescribedCall::of_patch(&self.function, &self.keywords));
+        calls
     }
 
     /// Returns whether the job targets the minion with this `ordinal` (its sequential number in the

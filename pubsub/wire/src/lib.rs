@@ -57,6 +57,7 @@
 //!   state_run           the outline of the results of a state run
 //!   state_table         the packed results of a state run
 //!   plan                plans and deployments
+//!   patch               the plans that install updates of packages
 //!   freeze              bans on state runs and on new revisions
 //!   health_check        the health checks that a rollout asks a minion for
 //!   test_states         the `test.*` states, which minions and masters both evaluate
@@ -70,6 +71,7 @@
 //!   pillar              data that is private to one minion: pillar, labels and secrets
 //!   mine                values that minions publish for each other
 //!   statistics          the samples of a host
+//!   packages            the installed packages and pending updates of a host
 //!   binary              the names of minion binaries, for upgrades
 //!   cloud               the orders to cloud minions, and the user data of new machines
 //!
@@ -151,6 +153,8 @@ pub mod minion_event;
 pub mod minion_schedule;
 pub mod network;
 pub mod opaque;
+pub mod packages;
+pub mod patch;
 pub mod peer;
 pub mod pillar;
 pub mod plan;

@@ -97,6 +97,38 @@ pub const GOOD_RUNS_MAX: usize = 32;
 /// The maximum number of revisions in all last good runs of one host. Masters hold them in memory.
 pub const GOOD_REVISIONS_MAX: usize = 512;
 
+/// The maximum number of packages, and also of updates, in one host's report. A server has about a
+/// thousand, and a desktop with everything a few thousand.
+pub const PACKAGES_MAX: usize = 20_000;
+
+/// The maximum number of entries with one name in a list of packages. It allows for kernels and for
+/// rpm's keys, and keeps one host from burying the others in a search for that name.
+pub const PACKAGE_VERSIONS_MAX: usize = 200;
+
+/// The maximum length of a package's name, architecture or version, in bytes. They are parts of a
+/// file's name.
+pub const PACKAGE_FIELD_BYTES_MAX: usize = FILE_NAME_BYTES_MAX;
+
+/// The maximum size of the text of a list of packages, in bytes. It allows 100 bytes for each.
+pub const PACKAGE_LIST_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// The maximum size of a deflated list of packages, in bytes. Two fit into a session message.
+pub const PACKAGE_LIST_PACKED_BYTES_MAX: usize = 384 * 1024;
+
+/// The maximum length of an error, a reason for a reboot or the name of a service in a report of
+/// packages, in bytes. A list of hosts reads the error of each.
+pub const PACKAGE_MESSAGE_BYTES_MAX: usize = 512;
+
+/// The maximum number of reasons for a reboot in a report of packages. Any one of them is enough.
+pub const REBOOT_REASONS_MAX: usize = 16;
+
+/// The maximum number of outdated services in a report of packages. Few hosts run more.
+pub const OUTDATED_SERVICES_MAX: usize = 200;
+
+/// The minimum time between two stored reports of one host's packages, in milliseconds. Each may
+/// put a new list into the log.
+pub const PACKAGE_REPORT_INTERVAL_MS_MIN: u64 = 60 * 1000;
+
 /// The maximum encoded size of one minion's mine value for one function, in bytes.
 pub const MINE_VALUE_BYTES_MAX: usize = 256 * 1024;
 

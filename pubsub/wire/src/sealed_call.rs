@@ -17,7 +17,7 @@ use crate::function::{Invocation, NESTED_CALLS_MAX, WordRule};
 use crate::lowstate::KEYWORDS_MARK;
 use crate::pillar::MARKS_KEY;
 use crate::runner::RunnerCall;
-use crate::runner::catalog::Runner;
+use crate::runner::catalog::{Runner, starts_rollout};
 use crate::sensitive::Sensitive;
 use crate::stock::MinionKind;
 use crate::value::{MASK, from_word};
@@ -672,6 +672,11 @@ impl Argument<'_> {
     pub fn is_of_http_query(&self) -> bool {
         self.entry.is_some_and(|entry| entry.name == HTTP_QUERY)
             || self.runner.is_some_and(|runner| runner.name == HTTP_QUERY)
+    }
+
+    /// Returns whether the argument is the URL that a runner's rollout requests after each wave.
+    pub fn is_check_url(&self) -> bool {
+        self.name == "check" && self.runner.is_some_and(|runner| starts_rollout(runner.name))
     }
 
     /// Returns the value with `mask` in place of each credential, and the credentials.

@@ -284,6 +284,9 @@ pub enum Call {
     /// Reads the state hashes that this minion returned for a plan. The response is
     /// [`CallResponse::Plan`].
     Plan(crate::plan::PlanId),
+    /// Reads this minion's part of the patch plan that a rollout applies in this job. The response
+    /// is [`CallResponse::Patch`].
+    Patch(JobId),
     /// Opens a job that applies the minion's `startup_states`. The number is the random start-up
     /// number of the minion process, and only one job is opened per number. The response is
     /// [`CallResponse::Done`].
@@ -321,6 +324,9 @@ pub enum Call {
     /// Replaces the host's last good revisions. The response is [`CallResponse::LastGood`]. A
     /// minion has only one such call in flight.
     LastGood(Box<crate::last_good::LastGoodReport>),
+    /// Compares the host's packages with the stored ones, and gets [`CallResponse::Packages`]. Or
+    /// replaces them, and gets [`CallResponse::Done`] once the named version is no longer stored.
+    Packages(Box<crate::packages::PackageCall>),
     /// Deletes the minion's own key. The response is [`CallResponse::Done`], but the deletion may
     /// end the session before that.
     RevokeKey {
@@ -346,6 +352,8 @@ pub enum CallResponse {
     Pillar(crate::pillar::PillarPart),
     /// The hash of each state in the minion's return for the plan.
     Plan(Vec<String>),
+    /// The minion's part of a patch plan.
+    Patch(crate::patch::PlannedPatch),
     /// The freezes that cover the minion.
     Freezes(crate::freeze::MinionFreezes),
     /// The response to one request of a peer call.
@@ -360,6 +368,8 @@ pub enum CallResponse {
     Statistics(crate::statistics::StatisticsVerdict),
     /// Whether the cluster has stored the host's last good revisions.
     LastGood(crate::last_good::LastGoodVerdict),
+    /// Whether the cluster has stored the host's packages.
+    Packages(crate::packages::PackageVerdict),
 }
 
 /// The reason why a master did not carry out a minion's [`Call`]. Nothing was written, except

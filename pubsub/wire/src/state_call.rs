@@ -5,6 +5,7 @@
 use crate::catalog::{self, Flag};
 use crate::function::Invocation;
 use crate::health_check::HEALTH_KEYWORD;
+use crate::patch::{PATCHED, is_patch};
 use crate::plan::{APPLY_PLAN, AT_KEYWORD, DEPLOY, PLAN, STAGED_KEYWORD, name_set};
 use crate::sensitive::Sensitive;
 use crate::undo::{UNDO, UNDO_KEYWORD};
@@ -78,7 +79,7 @@ pub enum Selection {
 impl StateCall {
     /// Classifies `call`. Returns `None` if its result says nothing about the host's present
     /// states: it runs no states, is a mock run, is a plan for an earlier or a staged revision, or
-    /// only predicts an undo.
+    /// only predicts an undo or a patch run.
     ///
     /// This reads the catalog, so the state machine takes the result from the job's excerpt.
     pub fn of(call: &Invocation) -> Option<Self> {
@@ -121,8 +122,11 @@ impl StateCall {
         let selectors =
             SELECTING_PARAMETERS.map(|name| argument(name).map(name_set).unwrap_or_default());
         let selects_all = selectors.iter().all(|names| names.is_empty());
+        let is_patch = is_patch(entry.name, &call.keywords);
         let selection = if is_undo(entry.name, &call.keywords) {
             Selection::Undo
+        } else if is_patch {
+            Selection::Named(fingerprint(PATCHED))
         } else if AD_HOC_FUNCTIONS.contains(&entry.name) {
             Selection::AdHoc
         } else if selects_all && HIGHSTATE_FUNCTIONS.contains(&entry.name) {
@@ -131,7 +135,7 @@ impl StateCall {
             Selection::Named(fingerprint(&serde_json::json!(selectors).to_string()))
         };
 
-        if selection == Selection::Undo && mode != RunMode::Apply {
+        if (selection == Selection::Undo || is_patch) && mode != RunMode::Apply {
             return None;
         }
 
@@ -144,6 +148,12 @@ impl StateCall {
 pub fn is_undo(function: &str, keywords: &Map) -> bool {
     let names_runs = keywords.get(UNDO_KEYWORD).is_some_and(|jids| !jids.is_null());
     function == UNDO || (matches!(function, PLAN | APPLY_PLAN) && names_runs)
+}
+
+/// Returns whether a call of `function` with `keywords` runs states that Saltern makes up itself,
+/// so that it neither applies nor checks a revision. That is so for an undo and a patch run.
+pub fn has_built_in_states(function: &str, keywords: &Map) -> bool {
+    is_undo(function, keywords) || is_patch(function, keywords)
 }
 
 /// Returns a short hash of `text`, such as the tag of a state. It is stored, so it must not change.
@@ -186,6 +196,7 @@ mod tests {
             ("state.plan leftovers=True", Some(RunMode::Plan { has_leftovers: true })),
             ("state.plan at=main", None),
             ("state.plan undo=1", None),
+            ("state.plan patch=all", None),
             ("state.undo last test=True", None),
             ("state.apply web mock=True", None),
             ("state.apply web None None False None None None None False True", None),
@@ -209,6 +220,7 @@ mod tests {
         assert_eq!(selection("state.single test.nop x"), Selection::AdHoc);
         assert_eq!(selection("state.low {}"), Selection::AdHoc);
         assert_eq!(selection("state.apply_plan x undo=1"), Selection::Undo);
+        assert_ne!(selection("state.apply_plan x patch=all"), Selection::Highstate);
         assert_eq!(selection("state.undo last"), Selection::Undo);
 
         let guarded = "state.apply confirm_within=60 undo_on_failure=True";

@@ -364,6 +364,22 @@ const ROWS: &[EventType] = &[
         fields: &[MINION],
     },
     EventType {
+        tag: "salt/minion/<id>/security_updates",
+        salt_tag: None,
+        source: Source::Log,
+        description: "A host without pending security updates has reported some, or a host with \
+                      some has reported none. The minion counts as the sender.",
+        fields: &[MINION, ("active", "Whether security updates are pending now.")],
+    },
+    EventType {
+        tag: "salt/minion/<id>/reboot_needed",
+        salt_tag: None,
+        source: Source::Log,
+        description: "A host has reported that it needs a reboot, or that it no longer does. The \
+                      minion counts as the sender.",
+        fields: &[MINION, ("active", "Whether the host needs a reboot now.")],
+    },
+    EventType {
         tag: "salt/minion/connected",
         salt_tag: None,
         source: Source::Master,

@@ -14,6 +14,7 @@
 //!   enrolment           the secrets with which new minions get their keys accepted
 //!   label               the rules for the labels of minions
 //!   host                the state runs and the drift of a host
+//!   packages            the summary of a host's packages, and its patch status
 //!   freeze              bans on state runs and on new revisions, with their scopes
 //!   binary              the minion binaries that admins upload for upgrades
 //!   cloud               the machines that the cluster creates at providers
@@ -75,6 +76,7 @@ pub mod lacking;
 mod library_tests;
 mod message;
 pub mod open_work;
+pub mod packages;
 pub mod profile;
 pub mod reason;
 pub mod refusal;

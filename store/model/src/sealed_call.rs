@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `pillar` of a job or a runner | the mask |
 //! | the states of `state.high` with a `pillar`, which an orchestration may print there | the mask |
-//! | the URL of `http.query`, if it has more than a host | its host |
+//! | the URL of `http.query` or of a rollout's `check`, if it has more than a host | its host |
 //! | the other arguments of `http.query`, except for its harmless options | the mask |
 //! | any argument of a call that is wrapped in more than 8 others | the mask |
 //! | a text with the arguments of a nested call, if it is a collection or has a secret | the mask |
@@ -269,7 +269,7 @@ fn shown_with(argument: &Argument<'_>, mask: &str) -> Option<Value> {
     // No public keyword takes a collection. One in `headers` was meant for `header_dict`.
     let is_collection = argument.value.is_object() || argument.value.is_array();
     let is_public = PUBLIC_HTTP_KEYWORDS.contains(&argument.name.as_str()) && !is_collection;
-    if argument.is_of_http_query() && !is_public {
+    if (argument.is_of_http_query() && !is_public) || argument.is_check_url() {
         return match url_of(argument) {
             Some(url) => shown_url(url).map(|shown| shown.replace(MASK, mask).into()),
             None => {
@@ -317,7 +317,8 @@ fn has_saved_mask(argument: &Argument<'_>) -> bool {
 
 /// Returns the value of `argument` if that is the URL of a request.
 fn url_of<'a>(argument: &'a Argument<'_>) -> Option<&'a str> {
-    argument.value.as_str().filter(|_| argument.is_of_http_query() && argument.name == "url")
+    let is_url = (argument.is_of_http_query() && argument.name == "url") || argument.is_check_url();
+    argument.value.as_str().filter(|_| is_url)
 }
 
 /// Returns what is shown in place of the URL of a request, or `None` if it has no secret part.

@@ -183,7 +183,7 @@ fn offer_free_slots(tx: &mut Transaction<'_>, jid: JobId) {
     }
 
     let time = tx.time;
-    let admitted = super::automation::rollout::admit(tx.index, jid);
+    let admitted = super::automation::rollout::admit(tx.index, jid, time);
     let in_turn = minions_in_turn(tx, jid);
     let must_wait = super::automation::waits_for_earlier_batches(tx.index, jid);
     let taken_elsewhere = super::automation::slots_of_other_runs(tx.index, jid);
@@ -232,7 +232,7 @@ fn offer_free_slots(tx: &mut Transaction<'_>, jid: JobId) {
 }
 
 /// Gives each of the queued `minions` a slot in the batch `jid`, with a deadline for accepting it.
-fn give_slots(tx: &mut Transaction<'_>, jid: JobId, minions: RoaringBitmap) {
+pub(super) fn give_slots(tx: &mut Transaction<'_>, jid: JobId, minions: RoaringBitmap) {
     let time = tx.time;
     let Some(open_job) = tx.index.open.get_mut(&jid) else { return };
     let Some(batch) = &mut open_job.batch else { return };
@@ -473,7 +473,7 @@ pub(super) fn set_paused(
 }
 
 /// Puts the minions that have been offered a slot in the batch `jid`, and have not claimed it, back
-/// into the queue. The caller pauses or ends the job or its rollout, so the slots stay free.
+/// into the queue. They get another offer unless the caller has ruled that out, as with a pause.
 pub(super) fn withdraw_offers(tx: &mut Transaction<'_>, jid: JobId) {
     let Some(open_job) = tx.index.open.get_mut(&jid) else { return };
     let offered = std::mem::take(&mut open_job.waiting);

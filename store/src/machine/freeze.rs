@@ -142,11 +142,19 @@ pub(super) fn check_no_rollout(index: &Index, minions: &RoaringBitmap) -> Result
     let Some(row) = of_rollouts.find(|row| !row.minions.is_disjoint(minions)) else {
         return Ok(());
     };
+    Err(refuse_rollout(index, &row.freeze, &(&row.minions & minions)))
+}
 
-    let shared = index.sorted_names(&(&row.minions & minions));
+/// Returns the refusal of a rollout whose `minions` are covered by `freeze`.
+pub(super) fn refuse_rollout(
+    index: &Index,
+    freeze: &Freeze,
+    minions: &RoaringBitmap,
+) -> CommandError {
+    let shared = index.sorted_names(minions);
     let count = shared.len();
     let named = shared.into_iter().take(NAMED_MAX).collect();
-    Err(RolloutRefusal::MinionsFrozen { freeze: Box::new(row.freeze.clone()), named, count }.into())
+    RolloutRefusal::MinionsFrozen { freeze: Box::new(freeze.clone()), named, count }.into()
 }
 
 /// Freezes the automatic runs of `minions` for the rollout `id`, which the operator `by` has

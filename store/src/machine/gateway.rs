@@ -300,6 +300,7 @@ fn switch(
     super::mine::reset_stamps(tx, ordinal)?;
     table::template_answers::delete(&mut tx.overlay, ordinal)?;
     table::last_good::delete(&mut tx.overlay, &mut tx.index.hosts_by_revision, ordinal)?;
+    super::packages::forget_minion(tx, ordinal)?;
     super::minion::expect_new_incarnation(tx, ordinal)?;
 
     // A native minion starts a job before the masters learn of it, so the other minion must not get

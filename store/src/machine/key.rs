@@ -510,6 +510,7 @@ fn delete_minion_data(
     crate::table::scheduled_runs::delete(&mut tx.overlay, ordinal);
     crate::table::template_answers::delete(&mut tx.overlay, ordinal)?;
     crate::table::last_good::delete(&mut tx.overlay, &mut tx.index.hosts_by_revision, ordinal)?;
+    super::packages::forget_minion(tx, ordinal)?;
     crate::table::health::delete(&mut tx.overlay, ordinal)?;
     crate::table::pillar::delete_labels(&mut tx.overlay, ordinal);
     super::freeze::forget_minion(tx, ordinal);

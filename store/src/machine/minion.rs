@@ -39,7 +39,7 @@ pub(super) fn expect_new_incarnation(
 }
 
 /// Applies a command that carries a minion's grains, its answers to templates, its last good
-/// revisions, one of its scheduled runs, or the events of several minions.
+/// revisions, its packages, one of its scheduled runs, or the events of several minions.
 ///
 /// Fails if the minion's data cannot be stored, or if no job can be opened for the run.
 pub(super) fn apply(
@@ -55,6 +55,9 @@ pub(super) fn apply(
             super::scheduled_runs::apply(tx, *minion, *number, *run, job, *age_ms)
         }
         MinionCommand::TemplateAnswers { minion, answers } => store_answers(tx, *minion, answers),
+        MinionCommand::Packages { minion, replaces, report } => {
+            super::packages::apply(tx, *minion, *replaces, report)
+        }
         MinionCommand::LastGood { minion, record, replaces } => {
             store_last_good(tx, *minion, record, *replaces)
         }
@@ -177,6 +180,7 @@ fn store_facts(
         job::mark_unreachable(tx, ordinal)?;
         template_answers::delete(&mut tx.overlay, ordinal)?;
         last_good::delete(&mut tx.overlay, &mut tx.index.hosts_by_revision, ordinal)?;
+        super::packages::handle_reinstallation(tx, ordinal)?;
     }
 
     Ok(Reply::Done)

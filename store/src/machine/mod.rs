@@ -59,6 +59,7 @@ mod names;
 pub(crate) mod open_work;
 mod order;
 mod orphan;
+mod packages;
 pub(crate) mod parts;
 pub(crate) mod peer;
 mod pillar;

@@ -189,8 +189,12 @@ pub(crate) fn find(
         Ok(OpenWork { jid, kind, is_spared })
     };
 
+    let rollouts = workflow::all(index).filter(|open| open.kind == WorkflowKind::Rollout);
+    let rollout_parents: Vec<JobId> = rollouts.filter_map(|open| open.parent).collect();
     for open in workflow::all(index).filter(|open| open.kind == WorkflowKind::Orchestration) {
-        if let Some(reach) = unwanted.reach_of_orchestration(read, open.jid)? {
+        // An orchestration that waits for its rollout has no further step.
+        let is_done = rollout_parents.contains(&open.jid);
+        if !is_done && let Some(reach) = unwanted.reach_of_orchestration(read, open.jid)? {
             found.push(work(open.jid, WorkKind::Orchestration, reach)?);
         }
     }

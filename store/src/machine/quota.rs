@@ -62,6 +62,7 @@ pub(crate) fn account_of(index: &Index, proposal: &Proposal) -> Option<Account> 
         Command::Minion(
             MinionCommand::ScheduledRun { minion, .. }
             | MinionCommand::LastGood { minion, .. }
+            | MinionCommand::Packages { minion, .. }
             | MinionCommand::TemplateAnswers { minion, .. },
         )
         | Command::Mine(MineCommand::Report { minion, .. }) => Some(Account::Minion(*minion)),
@@ -316,6 +317,20 @@ pub(super) fn charge_minion(
     bytes: usize,
 ) -> Result<(), StoreError> {
     add(tx, &Account::Minion(minion), lifetime, cast::saturating(bytes))
+}
+
+/// Runs `work`, and charges or credits `minion` for its rows, instead of the entry's own payer.
+///
+/// Fails only on a storage error.
+pub(super) fn on_account_of(
+    tx: &mut Transaction<'_>,
+    minion: Ordinal,
+    work: impl FnOnce(&mut Transaction<'_>) -> Result<(), StoreError>,
+) -> Result<(), StoreError> {
+    let outer = tx.overlay.meter.replace(Meter::new(Account::Minion(minion), 0));
+    let result = work(tx).and_then(|()| charge(tx));
+    tx.overlay.meter = outer;
+    result
 }
 
 /// Releases the charge for the grains and the mine data of `minion`, which are being deleted.

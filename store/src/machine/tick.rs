@@ -147,6 +147,7 @@ fn due_max(kind: TimerKind) -> usize {
         | TimerKind::Freeze
         | TimerKind::Workflow
         | TimerKind::DestroyedMachine
+        | TimerKind::PackageChanges
         | TimerKind::Session => DUE_PER_TICK_MAX,
     }
 }
@@ -173,6 +174,7 @@ fn expiry_delay(index: &Index, kind: TimerKind) -> Duration {
         }
         TimerKind::Enrolment | TimerKind::Freeze => Duration::ZERO,
         TimerKind::Request => REQUEST_RETENTION,
+        TimerKind::PackageChanges => saltern_model::packages::HISTORY_RETENTION,
         TimerKind::Reaction => super::event::lifetime_max(index),
     }
 }
@@ -216,6 +218,7 @@ fn fire_timer(
         TimerKind::Enrolment => {
             drop(enrolment::delete_enrolment(tx, table::access::parse_id(subject)?)?)
         }
+        TimerKind::PackageChanges => super::packages::expire_changes(tx, subject)?,
         TimerKind::Freeze => super::freeze::expire(tx, subject)?,
         TimerKind::Reaction => super::automation::expire_history(tx, subject)?,
         TimerKind::Workflow => super::automation::workflow::expire(tx, subject)?,

@@ -44,6 +44,8 @@ impl Lifetime {
     /// the row is free of charge.
     pub(super) fn of(table: Table, key: &[u8], account: &Account) -> Option<Self> {
         match table {
+            // Each host that uses a shared list is charged for it separately.
+            Table::Facts if super::packages::is_list(super::subject(key)) => None,
             Table::Facts | Table::Mine if matches!(account, Account::Minion(_)) => {
                 Some(Self::Minion)
             }

@@ -73,6 +73,9 @@ fn check_by_table(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), StoreE
         Table::Facts if super::gateway::is_subject(key_subject) => {
             decode_value::<super::gateway::ClaimsRow>(table, row).map(drop)
         }
+        Table::Facts if super::packages::is_subject(key_subject) => {
+            super::packages::check(key_subject, row)
+        }
         Table::Facts if super::health::is_subject(key_subject) => {
             super::health::check(key_subject, row)
         }

@@ -15,7 +15,8 @@
 //! labels, 113 last change of secrets, 115 enrolment, 116 freeze, 140 events, 141 deleted events,
 //! 142 webhook, 150 to 154 automations with their memory and history, 155 to 158 machines with
 //! their listings and operations, 240 to 243 the health of minions, 246 saved job,
-//! 86 access rules, 87 login, 149 answers to templates, 236 last good revisions.
+//! 86 access rules, 87 login, 149 answers to templates, 236 last good revisions, 120 to 122 the
+//! inventory of packages.
 
 pub(crate) mod access;
 pub(crate) mod account;
@@ -43,6 +44,7 @@ pub(crate) mod minion;
 pub(crate) mod minion_events;
 pub(crate) mod orchestration;
 pub mod overlay;
+pub(crate) mod packages;
 pub(crate) mod pillar;
 pub(crate) mod request;
 pub(crate) mod returns;

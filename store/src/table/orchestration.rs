@@ -166,7 +166,7 @@ pub(crate) fn count_ended(
     record: &OrchestrationRecord,
 ) -> Result<(), StoreError> {
     let summary = &record.summary;
-    if summary.test || summary.parent.is_some() || record.form == Form::Execute {
+    if summary.test || summary.parent.is_some() || !record.form.has_states() {
         return Ok(());
     }
 
@@ -232,7 +232,7 @@ pub(crate) fn return_value(
     let jid = record.summary.jid;
     let results = if !record.errors.is_empty() {
         Opaque::of(&record.errors)
-    } else if record.form == Form::Execute {
+    } else if !record.form.has_states() {
         get::<StateEntry>(read, jid, 0)?.map_or_else(|| Value::Null.into(), |result| result.entry)
     } else {
         let results = all::<StateEntry>(read, jid)?.into_iter();
@@ -248,7 +248,7 @@ pub(crate) fn return_value(
             ("retcode", Opaque::of(&retcode)),
         ]),
         Form::Single | Form::High => of_master(results),
-        Form::Execute => results,
+        Form::Execute | Form::Rollout => results,
     })
 }
 

@@ -30,7 +30,7 @@ impl Encoded for RolloutRow {
 pub(crate) fn put(overlay: &mut Overlay, all: &mut Rollouts, mut rollout: Rollout) {
     // A bitmap's encoding depends on its history, and all replicas must write the same bytes.
     let own = [&mut rollout.spec.minions, &mut rollout.lost, &mut rollout.absent];
-    let left_out = [&mut rollout.frozen, &mut rollout.unchecked];
+    let left_out = [&mut rollout.frozen, &mut rollout.unchecked, &mut rollout.spec.master_hosts];
     let of_guard = [&mut rollout.spec.unguarded, &mut rollout.undone, &mut rollout.partly_undone];
     let of_waves = rollout.waves.iter_mut().map(|wave| &mut wave.minions);
     let of_steps = rollout.spec.back_to.iter_mut().map(|step| &mut step.minions);

@@ -70,11 +70,14 @@ pub(crate) enum TimerKind {
     /// The end of the period for which a run is remembered after an operator has given up on it.
     /// The timer is identified by [`super::job::given_up_subject`].
     GivenUpRun,
+    /// The deletion of the changes that one report has added to a host's history of packages,
+    /// counted from that report. The timer is identified by the subject of their row.
+    PackageChanges,
 }
 
 impl TimerKind {
     /// All kinds of timers, in the order in which the periodic `Tick` command handles them.
-    pub(crate) const ALL: [Self; 19] = [
+    pub(crate) const ALL: [Self; 20] = [
         Self::PendingKey,
         Self::DeniedKey,
         Self::AcceptDeadline,
@@ -94,6 +97,7 @@ impl TimerKind {
         Self::Workflow,
         Self::DestroyedMachine,
         Self::Login,
+        Self::PackageChanges,
     ];
 
     /// Returns the code that represents this kind of timer in row keys.
@@ -117,6 +121,7 @@ impl TimerKind {
             Self::Login => 16,
             Self::GivenUpRun => 17,
             Self::Reaction => 18,
+            Self::PackageChanges => 19,
             Self::Workflow => 27,
         }
     }

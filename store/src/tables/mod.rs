@@ -33,6 +33,7 @@ use crate::index::Index;
 use crate::job_catalog::JobCatalog;
 use crate::kv::{Batch, Direction, Engine, KeyRange, Kv, Table, WritePressure};
 use crate::machine::{self, Transaction};
+use crate::package_catalog::PackageCatalog;
 use crate::table;
 use crate::tables::reclaim::PendingReclaim;
 use saltern_model::key::KeyState;
@@ -118,6 +119,8 @@ pub struct Tables {
     /// A second handle to the live key-value instance, for calls that must not wait while entries
     /// are applied.
     kv: RwLock<Arc<dyn Kv>>,
+    /// The index for searches of packages. It is locked before `live`, and never for applying.
+    pub(crate) package_catalog: RwLock<PackageCatalog>,
     health: StoreHealth,
 }
 
@@ -184,6 +187,7 @@ impl Tables {
             swap_lock: Mutex::default(),
             latest,
             kv,
+            package_catalog: RwLock::default(),
             health,
         }))
     }

@@ -46,6 +46,7 @@ impl Tables {
                 }
                 MinionCommand::ScheduledRun { minion, .. }
                 | MinionCommand::LastGood { minion, .. }
+                | MinionCommand::Packages { minion, .. }
                 | MinionCommand::TemplateAnswers { minion, .. } => ordinals.push(*minion),
             }
         }

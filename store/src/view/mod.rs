@@ -26,6 +26,7 @@ mod omitted;
 mod open_work;
 mod orchestrations;
 mod order;
+mod packages;
 mod peers;
 mod pillar;
 mod quotas;
@@ -39,6 +40,7 @@ mod webhooks;
 mod windows;
 
 pub use crate::job_catalog::{JobKind, JobSearch};
+pub use crate::machine::automation::rollout::MasterTurn;
 pub use crate::returns::StateSet;
 pub use crate::table::health::PlanFinding;
 pub use crate::table::login::StoredLogin;
@@ -52,6 +54,10 @@ pub use jobs::{JobRecord, JobSummary, OrphanPart, OutstandingJob};
 pub use machines::MachineStep;
 pub use minions::FactsRecord;
 pub use orchestrations::StoredOrchestration;
+pub use packages::{
+    HostPackages, PackageHistory, PackageMatch, PackageMatches, PackageSearch, PackageSearchError,
+    StoredPackages,
+};
 pub use targets::{MineReader, SelectError};
 pub use unfinished::UnfinishedJob;
 

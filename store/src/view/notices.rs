@@ -12,7 +12,7 @@ use saltern_wire::freeze::{Blocks, RunSource};
 use saltern_wire::job::Job;
 use saltern_wire::plan::{APPLY_PLAN, AT_KEYWORD, PLAN};
 use saltern_wire::stale::Staleness;
-use saltern_wire::state_call::is_undo;
+use saltern_wire::state_call::has_built_in_states;
 use saltern_wire::{MinionId, Ordinal, Value};
 
 impl Tables {
@@ -40,7 +40,8 @@ impl Tables {
             notices.push(format!("stock minions send no live output: {}", name_some(&silent)));
         }
 
-        let used = job.revisions.as_ref().filter(|_| !is_undo(&job.function, &job.keywords));
+        let used =
+            job.revisions.as_ref().filter(|_| !has_built_in_states(&job.function, &job.keywords));
         let Some(revisions) = used else { return notices };
         notices.extend(self.staging_notices(job, revisions));
         notices.extend(selected_revision_notice(job));
@@ -89,6 +90,7 @@ fn run_freeze_notice(job: &Job, view: &FreezeView) -> Option<String> {
     let effect = match RunSource::of(job) {
         RunSource::Operator | RunSource::Local => "that does not stop this job",
         RunSource::Deployment(_) => "such a minion leaves out a queued apply that it gets late",
+        RunSource::AutomaticWave => "such a minion loses its turn",
         RunSource::Automatic => "such a minion leaves out this job, unless it is a dry run",
     };
     Some(format!("{view}; {effect}"))

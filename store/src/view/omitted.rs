@@ -7,7 +7,6 @@ use crate::error::StoreError;
 use crate::table::orchestration as table;
 use crate::tables::Tables;
 use saltern_wire::job::Progress;
-use saltern_wire::runner::Form;
 use saltern_wire::state_run::StateRunVerdict;
 use saltern_wire::value::check_depth;
 use saltern_wire::{JobId, OMITTED, Value, has_changed_state, omitted_returns};
@@ -28,7 +27,7 @@ impl Tables {
         // The value of `salt.execute` comes entirely from minions, which could forge a reference to
         // any job in it.
         let record = self.orchestration_record(orchestration)?;
-        if record.is_none_or(|record| record.form == Form::Execute) {
+        if record.is_none_or(|record| !record.form.has_states()) {
             return Ok(());
         }
 

@@ -195,7 +195,7 @@ impl Tables {
             } else if record.form == Form::Execute && record.errors.is_empty() {
                 // The returns of a job do not show on which minions it has failed.
                 response.warnings.extend(record.summary.reason.map(|reason| reason.to_string()));
-            } else if record.form == Form::Execute {
+            } else if !record.form.has_states() && !record.errors.is_empty() {
                 response.value = Value::Null;
                 response.errors = record.errors;
             }

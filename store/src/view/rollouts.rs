@@ -3,15 +3,17 @@
 use crate::command::CommandError;
 use crate::error::StoreError;
 use crate::index::Index;
-use crate::machine::automation::{rollout, shares, window};
+use crate::machine::automation::rollout::{self, MasterTurn};
+use crate::machine::automation::shares;
 use crate::table;
 use crate::table::overlay::Read;
 use crate::tables::Tables;
 use roaring::RoaringBitmap;
-use saltern_model::access::{Actor, ReadScope, site_of};
-use saltern_model::automation::workflow::WorkflowKind;
+use saltern_model::access::{ReadScope, site_of};
+use saltern_model::automation::AutomationId;
+use saltern_model::automation::workflow::{Starter, WorkflowKind};
 use saltern_model::freeze::{NAMED_MAX, name_some};
-use saltern_model::rollout::record::{RolloutJob, Stage, removed_notice};
+use saltern_model::rollout::record::{RolloutJob, Stage, left_out_masters_notice, removed_notice};
 use saltern_model::rollout::view::{JobPurpose, OVERDUE};
 use saltern_model::rollout::{
     MinionState, Rollout, RolloutMinion, RolloutSpec, RolloutStatus, RolloutSummary, RolloutView,
@@ -175,12 +177,38 @@ impl Tables {
         })
     }
 
-    /// Checks that `actor` could start the rollout `spec` now.
+    /// Returns the next step for the master hosts of the rollout `id`, or `None` if none of them is
+    /// next.
+    pub fn master_turn(&self, id: JobId) -> Option<MasterTurn> {
+        let live = self.live();
+        let rollout = live.index.automations.rollouts.get(&id)?;
+        rollout::master_turn(&live.index, rollout, live.index.time)
+    }
+
+    /// Returns the oldest rollout of the automation `id` that is open or keeps minions frozen.
+    pub fn unfinished_rollout_of(&self, id: &AutomationId) -> Option<JobId> {
+        rollout::unfinished_of(&self.live().index, id)
+    }
+
+    /// Returns the ordinals of the minions that a rollout has frozen. They can join no other.
+    pub fn frozen_by_rollouts(&self) -> RoaringBitmap {
+        let live = self.live();
+        let rows = live.index.freezes.values().filter(|row| row.freeze.owner.rollout().is_some());
+        rows.fold(RoaringBitmap::new(), |all, row| all | &row.minions)
+    }
+
+    /// Returns the ordinals of the minions that are frozen for a rollout of `starter`.
+    pub fn frozen_for_rollout_of(&self, starter: &Starter) -> RoaringBitmap {
+        let frozen = self.frozen();
+        frozen | rollout::held_back(&self.live().index, starter.cause().is_some())
+    }
+
+    /// Checks that `starter` could start the rollout `spec` now.
     ///
     /// Fails with the refusal that the state machine would give.
-    pub fn check_rollout(&self, actor: &Actor, spec: &RolloutSpec) -> Result<(), CommandError> {
+    pub fn check_rollout(&self, starter: &Starter, spec: &RolloutSpec) -> Result<(), CommandError> {
         let live = self.live();
-        rollout::check_start(&live.index, live.index.time, actor, spec)
+        rollout::check_start(&live.index, live.index.time, starter, spec)
     }
 
     /// Returns a notice if the first minion that has applied the plan, and whose output is stored,
@@ -306,11 +334,17 @@ fn waiting_for(index: &Index, rollout: &Rollout) -> RolloutWait {
 
     let window = rollout.spec.request.window.as_ref();
     if let Some(name) = window.filter(|_| next == Some(JobPurpose::Apply))
-        && !window::is_open(index, name, index.time)
+        && !rollout::is_in_window(index, rollout, index.time)
     {
         let state = index.automations.rows.get(name).and_then(|row| row.window);
         let opens = state.and_then(|state| state.next_opening);
         return RolloutWait::Window { name: name.clone(), opens };
+    }
+
+    match rollout::master_turn(index, rollout, index.time) {
+        Some(MasterTurn::Due(_)) => return RolloutWait::Voters,
+        Some(MasterTurn::Behind { jid, .. }) => return RolloutWait::MasterHost { jid },
+        Some(MasterTurn::Offered) | None => {}
     }
 
     if let Some(until) = rollout.soak_end().filter(|end| index.time < *end) {
@@ -391,11 +425,19 @@ fn view(index: &Index, rollout: &Rollout) -> RolloutView {
     notices.extend(super::staging::rollout_notice(index, rollout));
     let removed = rollout.unplanned() - &index.accepted;
     notices.extend(removed_notice(&index.sorted_names(&removed)));
-    let left_out = rollout.skipped() - &removed;
+    let spared = (rollout.unplanned() & &rollout.spec.master_hosts) - &removed;
+    if !spared.is_empty() {
+        notices.push(left_out_masters_notice(&index.sorted_names(&spared)));
+    }
+    let left_out = rollout.skipped() - &removed - &spared;
     if rollout.status() == RolloutStatus::Succeeded && !left_out.is_empty() {
+        let consequence = if rollout.spec.is_patch() {
+            "no updates were installed there"
+        } else {
+            "the next state run there brings the change without health checks"
+        };
         notices.push(format!(
-            "the rollout skipped {}; the next state run there brings the change without health \
-             checks, so consider another rollout",
+            "the rollout skipped {}; {consequence}, so consider another rollout",
             name_some(&index.sorted_names(&left_out))
         ));
     }
@@ -421,7 +463,7 @@ fn view(index: &Index, rollout: &Rollout) -> RolloutView {
         window: request.window.clone(),
         back_to,
         waves,
-        unplanned: index.sorted_names(&(rollout.unplanned() - &removed)),
+        unplanned: index.sorted_names(&(rollout.unplanned() - &removed - &spared)),
         notices,
     }
 }
@@ -473,7 +515,12 @@ fn minion_view(
             MinionState::Lost
         }
         None if rollout.frozen.contains(minion) => MinionState::Frozen,
-        None if rollout.absent.contains(minion) => MinionState::Absent,
+        None if rollout.absent.contains(minion) => {
+            if rollout.spec.master_hosts.contains(minion) {
+                detail = Some("was offline, or waited too long for the host of another master");
+            }
+            MinionState::Absent
+        }
         None => MinionState::Pending,
     };
 

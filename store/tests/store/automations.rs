@@ -5,10 +5,13 @@ use crate::world::{
     TestReplica, TestStorage, bootstrap, cluster, digest, fingerprint, job, master_list, minion_id,
     outcome, record_return, return_parts, set_setting, sign, submit_key,
 };
+use crate::{orchestrations, rollouts};
 use saltern_model::access::{Actor, ApiToken, Grant, Role};
+use saltern_model::automation::orchestration::RolloutStart;
 use saltern_model::automation::reaction::{ActionOutcome, ActionSource, JobEffect, SkipReason};
 use saltern_model::automation::runner::{RunnerAction, RunnerWork};
 use saltern_model::automation::step::{Action, Decision};
+use saltern_model::automation::workflow::{Starter, WorkflowKind};
 use saltern_model::automation::{self, Automation, AutomationId, PauseReason, Step};
 use saltern_model::event::SentEvent;
 use saltern_store::command::{
@@ -952,4 +955,74 @@ fn a_reaction_and_its_runner_call_are_charged_to_the_sender_of_the_event() {
 
     world.finish(jid, Ok("x".repeat(50_000).into()));
     assert!(used(&world, "quiet") > 50_000, "{}", used(&world, "quiet"));
+}
+
+/// Returns a rollout for both minions.
+fn new_rollout(world: &mut World) -> RolloutStart {
+    let command = rollouts::start(world.new_jid(), &[1, 2]);
+    let Command::Automation(AutomationCommand::StartRollout { spec, waves }) = command else {
+        panic!("{command:?} starts no rollout");
+    };
+    RolloutStart { spec: *spec, waves }
+}
+
+/// Lets the rule start an orchestration. Returns its id, and the steps with which two leaders would
+/// each start a rollout for it.
+fn rival_rollout_steps(world: &mut World) -> (JobId, [Command; 2]) {
+    let call = world.call("state.orchestrate", "deploy", orchestrations::start_work());
+    let jid = call.jid;
+    world.step(vec![decision(2, vec![Action::Runner(Box::new(call))])]).unwrap();
+    let row = world.replica.tables.automation(&WorkflowKind::Orchestration.id(jid)).unwrap();
+
+    let steps = std::array::from_fn(|_| {
+        let mut change = orchestrations::first_change(&job(world.replica.now, 1, &[1], 60_000));
+        change.steps[0].actions.clear();
+        change.rollout = Some(Box::new(new_rollout(world)));
+        orchestrations::step_command(jid, row.version, change)
+    });
+    (jid, steps)
+}
+
+#[test]
+fn a_step_starts_one_rollout_in_the_name_of_its_rule() {
+    let mut world = World::new(&json!({}));
+    let (jid, [first, second]) = rival_rollout_steps(&mut world);
+
+    world.replica.run(first).unwrap();
+    assert_eq!(last_audit_entry(&world), ("rule shop".into(), "rollout.start".into()));
+    assert_eq!(world.replica.run(second).unwrap_err().kind(), RefusalKind::Conflict);
+
+    let world = world.restart();
+    let id = world.replica.tables.unfinished_rollout_of(&shop()).unwrap();
+    assert_eq!(world.replica.tables.workflow(id).unwrap().parent, Some(jid));
+}
+
+#[test]
+fn a_step_starts_no_rollout_beyond_the_targets_of_its_rule() {
+    let mut world = World::new(&json!({ "targets": "web*" }));
+    let (jid, [step, _]) = rival_rollout_steps(&mut world);
+
+    world.replica.run(step).unwrap();
+
+    let tables = &world.replica.tables;
+    let refusal = tables.orchestration_step(jid, 0).unwrap().unwrap().refusals[0].1.to_string();
+    assert!(refusal.contains("rule shop is not allowed"), "{refusal}");
+    assert_eq!(tables.unfinished_rollout_of(&shop()), None);
+    assert!(tables.frozen_for_automatic_runs().is_empty());
+}
+
+#[test]
+fn a_recovery_ends_the_rollout_of_a_rule_and_lets_it_start_no_other() {
+    let mut world = World::new(&json!({}));
+    let (_, [step, _]) = rival_rollout_steps(&mut world);
+    world.replica.run(step).unwrap();
+
+    recover(&mut world);
+
+    let spec = new_rollout(&mut world).spec;
+    let tables = &world.replica.tables;
+    let refusal =
+        tables.check_rollout(&Starter::Automation(Box::new(cause(2))), &spec).unwrap_err();
+    assert!(refusal.to_string().contains("saltern unfreeze --restore"), "{refusal}");
+    assert!(tables.workflows().is_empty());
 }

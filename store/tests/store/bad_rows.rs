@@ -39,7 +39,7 @@ fn keys(storage: &TestStorage, table: Table) -> Vec<Vec<u8>> {
 
 /// Closes `replica`, replaces the value of the row that `choose` picks from the keys of `table`,
 /// and opens the replica again. Returns it with the name of the row.
-fn spoil(
+pub fn spoil(
     replica: TestReplica,
     storage: &TestStorage,
     table: Table,

@@ -246,6 +246,7 @@ fn an_adopted_host_switches_both_ways_and_no_job_goes_to_both_minions() {
     let native = replica.tables.key(&minion_id("web")).unwrap();
     assert_eq!((native.public_key, native.ordinal), (public_key("web", 0), stock.ordinal));
 
+    crate::packages::send(&mut replica, Ordinal(1), &crate::packages::host("ssh=1", ""));
     let offered = replica.open_job(2, &[1]);
     replica.run(report_grains("web", 2, "Debian")).unwrap();
     assert_eq!(progress(&replica, offered), Progress::Waiting);
@@ -253,6 +254,7 @@ fn an_adopted_host_switches_both_ways_and_no_job_goes_to_both_minions() {
     replica.run(switch(MinionKind::Stock, false)).unwrap();
     assert!(!wins(&mut replica, offered, 3), "the native minion may have started the job");
     assert_eq!(replica.tables.key(&minion_id("web")), Some(stock));
+    assert_eq!(replica.tables.package_summary(Ordinal(1)).unwrap().reported, None);
 }
 
 #[test]

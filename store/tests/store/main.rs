@@ -40,6 +40,7 @@ mod opaque;
 mod open_work;
 mod orchestrations;
 mod order;
+mod packages;
 mod properties;
 mod quotas;
 mod recorded_log;

@@ -4,6 +4,7 @@
 //! which gets only the encoded entries.
 
 use crate::access::create_token;
+use crate::packages::host;
 use crate::world::{
     TestReplica, TestStorage, accept_key, bootstrap, digest, job, minion_id, outcome, report_mine,
     return_parts, sign, submit_key, test_data_path,
@@ -164,6 +165,15 @@ fn record() -> Vec<Vec<u8>> {
     // The second report names a version that is no longer stored.
     for number in [1, 2] {
         recorder.propose(None, crate::last_good::report(number, 0)).unwrap();
+    }
+
+    // Each report of packages is repeated. The last one is invalid, because it lacks its updates.
+    let mut reports = [host("ssh=1", "ssh=2"), host("ssh=2", ""), host("ssh=3", "")];
+    reports[2].updates = None;
+    for report in reports {
+        let command = crate::packages::command(&recorder.replica, Ordinal(1), &report).unwrap();
+        recorder.propose(None, command.clone()).unwrap();
+        recorder.propose(None, command).unwrap();
     }
 
     // The samples of all other commands may succeed or be refused. Either result is pinned.

@@ -49,6 +49,7 @@ pub fn start(id: JobId, minions: &[u32]) -> Command {
         back_to: Vec::new(),
         minions: minions.iter().copied().collect(),
         unguarded: Default::default(),
+        master_hosts: Default::default(),
         earlier_runs: Vec::new(),
         excerpt: RolloutExcerpt::default(),
     };

@@ -14,7 +14,7 @@ use saltern_wire::LogicalTime;
 use std::path::Path;
 use std::sync::Arc;
 
-fn snapshots(storage: &TestStorage) -> Snapshots {
+pub fn snapshots(storage: &TestStorage) -> Snapshots {
     Snapshots::open(storage.engine.clone(), &storage.dir("snapshots"), StoreHealth::new()).unwrap()
 }
 
@@ -34,7 +34,7 @@ fn replica_with_jobs(storage: &TestStorage, jobs: u64) -> TestReplica {
 
 /// Transfers up to `chunks` missing chunks of a snapshot, of at most `len` bytes each. Returns
 /// whether the receiver then has all data.
-fn stream(from: &Snapshots, to: &IncomingSnapshot, len: usize, chunks: usize) -> bool {
+pub fn stream(from: &Snapshots, to: &IncomingSnapshot, len: usize, chunks: usize) -> bool {
     for _ in 0..chunks {
         let Some(piece) = to.missing().unwrap().into_iter().next() else { return true };
         let bytes = from.read_chunk(&to.manifest().id, &piece.file, piece.offset, len).unwrap();

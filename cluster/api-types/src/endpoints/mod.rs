@@ -49,14 +49,16 @@ use crate::minion::TargetGroup;
 use crate::moves::{MoveRequest, MoveResponse};
 use crate::obstacle::{ObstacleQuery, ObstacleReport};
 use crate::orchestration::OrchestrationPage;
+use crate::packages::{MinionPackages, PackageHistoryPage, PackageSearchPage, PatchStatusPage};
 use crate::pillar::{PillarReport, PillarView, SetSecret};
 use crate::query::{
     AuditQuery, BinaryQuery, DiffQuery, EnvironmentQuery, EventHistoryQuery, EventStreamQuery,
     FileListQuery, FileQuery, ForecastQuery, GroupQuery, HostGraphQuery, JobHistoryQuery,
     JobListQuery, MineQuery, MinionQuery, MinionRevisionsQuery, OperationQuery,
-    OrchestrationListQuery, OrchestrationQuery, PillarQuery, PushQuery, ReactionsQuery,
-    ReadinessQuery, ReturnsQuery, RollbackQuery, RolloutListQuery, RolloutQuery, RunnerQuery,
-    SubmitQuery, TopQuery,
+    OrchestrationListQuery, OrchestrationQuery, PackageHistoryQuery, PackageListQuery,
+    PackageSearchQuery, PatchStatusQuery, PillarQuery, PushQuery, ReactionsQuery, ReadinessQuery,
+    ReturnsQuery, RollbackQuery, RolloutListQuery, RolloutQuery, RunnerQuery, SubmitQuery,
+    TopQuery,
 };
 use crate::reactor::{
     AutomationChanges, AutomationList, AutomationView, EventReport, PushAutomationsRequest,
@@ -266,6 +268,22 @@ declare! {
 
     /// List the hosts with the highest usage, or those that are running out of disk.
     RankHosts = GET "/v1/statistics/top" query(TopQuery) -> Answer<Ranking>;
+
+    // Packages
+
+    /// Search the packages of minions by name.
+    SearchPackages = GET "/v1/packages" query(PackageSearchQuery) -> Answer<PackageSearchPage>;
+
+    /// List the patch status of minions, and count them by status.
+    ListPatchStatus = GET "/v1/patch-status" query(PatchStatusQuery) -> Answer<PatchStatusPage>;
+
+    /// List a minion's installed packages with their pending updates.
+    ListPackages { id: MinionId } = GET "/v1/minions/{id}/packages"
+        query(PackageListQuery) -> Answer<MinionPackages>;
+
+    /// List the changes to a minion's packages, newest first.
+    ListPackageChanges { id: MinionId } = GET "/v1/minions/{id}/package-history"
+        query(PackageHistoryQuery) -> Answer<PackageHistoryPage>;
 
     // Runners and orchestrations
 

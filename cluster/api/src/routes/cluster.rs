@@ -21,7 +21,7 @@ use saltern_node::background::PROBE_TIMEOUT;
 use saltern_store::bad_row::BadRow;
 use saltern_wire::MasterId;
 use saltern_wire::master::{MasterRecord, MasterState, master_name};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -95,7 +95,7 @@ pub async fn status_for(api: Arc<Api>, reader: Role, scope: ReadScope) -> ApiRes
             cluster: master_list.cluster,
             ca_fingerprint: api.credentials.ca_fingerprint(),
             quorum: raft.quorum.fresh,
-            failure_tolerance: failure_tolerance(&raft, &short_of_space),
+            failure_tolerance: raft.failure_tolerance(&short_of_space),
             leader: raft.quorum.leader.map(|leader| master_name(Some(&master_list), leader)),
             term: raft.quorum.term,
             members,
@@ -246,22 +246,6 @@ pub async fn join(
     Ok(api.answer(granted?.0))
 }
 
-/// Returns how many more voters can fail before the cluster loses its quorum. Returns 0 if this
-/// master has no quorum now. The voters in `short_of_space` count as failed.
-pub(crate) fn failure_tolerance(raft: &RaftStatus, short_of_space: &BTreeSet<MasterId>) -> u32 {
-    // Voters can be reachable without forming a quorum, for example during an election.
-    if !raft.quorum.fresh {
-        return 0;
-    }
-
-    let voters = raft.members.iter().filter(|member| member.voter);
-    let all = voters.clone().count();
-    let working =
-        voters.filter(|member| member.reachable && !short_of_space.contains(&member.id)).count();
-    let majority = all / 2 + 1;
-    u32::try_from(working.saturating_sub(majority)).unwrap_or(0)
-}
-
 /// Builds the status of the master in `record`. Its lag is measured against `newest_log_index`, the
 /// highest log index of any member. `survey` says which file revisions each master has.
 fn member_status(
@@ -325,63 +309,5 @@ fn role_name(
         Some(member) if member.voter => "follower",
         Some(_) if record.state != MasterState::Joining => "learner",
         Some(_) | None => "joining",
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use saltern_consensus::handle::Quorum;
-
-    /// Builds a Raft status with one voter for each element of `voters`, which says whether that
-    /// voter is reachable.
-    fn raft(voters: &[bool]) -> RaftStatus {
-        let member = |(id, reachable): (usize, &bool)| RaftMember {
-            id: MasterId(id as u64 + 1),
-            voter: true,
-            last_log: None,
-            reachable: *reachable,
-            round_trip_us: None,
-            sessions: None,
-            version: None,
-            level: None,
-        };
-
-        let quorum = Quorum { fresh: true, contact: true, stale_ms: None, leader: None, term: 1 };
-        RaftStatus {
-            quorum,
-            members: voters.iter().enumerate().map(member).collect(),
-            last_log: 0,
-            applied: 0,
-        }
-    }
-
-    #[test]
-    fn failure_tolerance_counts_only_reachable_voters() {
-        for (voters, expect) in [
-            (&[true][..], 0),
-            (&[true, true], 0),
-            (&[true, true, true], 1),
-            (&[true, true, false], 0),
-            (&[true, false, false], 0),
-            (&[true, true, true, true, true], 2),
-            (&[true, true, true, true, false], 1),
-        ] {
-            assert_eq!(failure_tolerance(&raft(voters), &BTreeSet::new()), expect, "{voters:?}");
-        }
-    }
-
-    #[test]
-    fn failure_tolerance_is_zero_without_a_quorum() {
-        let mut status = raft(&[true, true, true]);
-        status.quorum.fresh = false;
-        assert_eq!(failure_tolerance(&status, &BTreeSet::new()), 0);
-    }
-
-    #[test]
-    fn a_voter_with_a_full_disk_adds_no_failure_tolerance() {
-        let full = BTreeSet::from([MasterId(2)]);
-        assert_eq!(failure_tolerance(&raft(&[true; 3]), &full), 0);
-        assert_eq!(failure_tolerance(&raft(&[true; 5]), &full), 1);
     }
 }

@@ -17,17 +17,8 @@ impl GlobFilter {
     ///
     /// Fails with `Invalid` if the pattern is blank, too long or too expensive.
     pub fn new(pattern: &str) -> Result<Self, HttpError> {
-        if pattern.trim().is_empty() || pattern.len() > TARGET_GLOB_BYTES_MAX {
-            let message = format!(
-                "invalid glob: it is blank or too long (length {}); specify a glob of up to \
-                 {TARGET_GLOB_BYTES_MAX} bytes, or '*' to match everything",
-                pattern.len()
-            );
-            return Err(HttpError::new(ApiErrorCode::Invalid, message));
-        }
-
         let mut budget = Budget::small();
-        let glob = Glob::new_within(pattern, &mut budget).map_err(too_expensive)?;
+        let glob = compile(pattern, &mut budget)?;
         Ok(Self { glob, budget })
     }
 
@@ -56,7 +47,21 @@ impl GlobFilter {
     }
 }
 
-fn too_expensive(over: OverBudget) -> HttpError {
+/// Compiles a client's `pattern`. It fails like [`GlobFilter::new`].
+pub(super) fn compile(pattern: &str, budget: &mut Budget) -> Result<Glob, HttpError> {
+    if pattern.trim().is_empty() || pattern.len() > TARGET_GLOB_BYTES_MAX {
+        let message = format!(
+            "invalid glob: it is blank or too long (length {}); specify a glob of up to \
+             {TARGET_GLOB_BYTES_MAX} bytes, or '*' to match everything",
+            pattern.len()
+        );
+        return Err(HttpError::new(ApiErrorCode::Invalid, message));
+    }
+    Glob::new_within(pattern, budget).map_err(too_expensive)
+}
+
+/// Returns the error for a glob that has used up its budget.
+pub(super) fn too_expensive(over: OverBudget) -> HttpError {
     let message = format!(
         "the glob is too expensive to match: it needs {over}; use fewer ? and [...] between the * \
          wildcards"

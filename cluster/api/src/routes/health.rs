@@ -165,7 +165,7 @@ pub async fn metrics(
 ) -> Response {
     let (statuses, minions, stalled) = tokio::join!(
         super::metrics::automation_statuses(&api),
-        super::metrics::count_minions(&api),
+        super::metrics::count_minions(&api, operator.scope.clone()),
         super::metrics::find_stalled_work(&api, operator.scope.clone())
     );
     match api.metrics.render(&api, &operator.scope, &statuses, minions, stalled.as_ref()) {

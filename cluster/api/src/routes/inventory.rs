@@ -1,7 +1,4 @@
 //! Routes that export the list of minions as a file, in CSV or JSON.
-//!
-//! Minions choose their grains and error messages, and a spreadsheet runs a cell that looks like a
-//! formula. Such cells therefore get a leading apostrophe in CSV.
 
 use super::Api;
 use super::extract::Fresh;
@@ -12,10 +9,10 @@ use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use saltern_api_types::query::MinionQuery;
-use saltern_api_types::{ApiErrorCode, MinionView};
+use saltern_api_types::{ApiErrorCode, MinionView, spreadsheet};
 use saltern_model::host::StateRun;
 use saltern_wire::Value;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// The headings of the columns that precede those of the chosen grains.
@@ -81,10 +78,23 @@ pub async fn download(
     let query = MinionQuery { limit: query.limit.or(Some(u32::MAX)), ..query };
     let minions = minion::find(api, operator, query).await?.0.value.minions;
 
+    attachment(api, "inventory", format, minions, move |all| encode_csv(all, &grain_names)).await
+}
+
+/// Returns `list` as a file to save, whose `name` gets the extension of `format`.
+///
+/// Fails if the master is too busy to encode it.
+pub async fn attachment<T: Serialize + Send + 'static>(
+    api: &Arc<Api>,
+    name: &'static str,
+    format: InventoryFormat,
+    list: T,
+    to_csv: impl FnOnce(&T) -> std::io::Result<Vec<u8>> + Send + 'static,
+) -> Result<Response, HttpError> {
     let encoding = api.read_unpinned(move |_, _| {
         let encoded = match format {
-            InventoryFormat::Csv => encode_csv(&minions, &grain_names),
-            InventoryFormat::Json => serde_json::to_vec(&minions).map_err(std::io::Error::from),
+            InventoryFormat::Csv => to_csv(&list),
+            InventoryFormat::Json => serde_json::to_vec(&list).map_err(std::io::Error::from),
         };
         encoded.map_err(|error| {
             let message = format!("cannot encode the inventory: {error}; this is a bug");
@@ -93,32 +103,31 @@ pub async fn download(
     });
     let body = encoding.await?.0.value;
 
-    let (media_type, disposition) = match format {
-        InventoryFormat::Csv => {
-            ("text/csv; charset=utf-8", "attachment; filename=\"inventory.csv\"")
-        }
-        InventoryFormat::Json => ("application/json", "attachment; filename=\"inventory.json\""),
+    let (media_type, extension) = match format {
+        InventoryFormat::Csv => ("text/csv; charset=utf-8", "csv"),
+        InventoryFormat::Json => ("application/json", "json"),
     };
-    let headers = [(header::CONTENT_TYPE, media_type), (header::CONTENT_DISPOSITION, disposition)];
+    let headers = [
+        (header::CONTENT_TYPE, media_type.to_owned()),
+        (header::CONTENT_DISPOSITION, format!("attachment; filename=\"{name}.{extension}\"")),
+    ];
     Ok((headers, body).into_response())
 }
 
 fn encode_csv(minions: &[MinionView], grain_names: &[String]) -> std::io::Result<Vec<u8>> {
-    let mut writer = csv::Writer::from_writer(Vec::new());
     let grain_columns = grain_names.iter().map(|name| format!("grains.{name}"));
     let headings = COLUMNS.into_iter().map(str::to_owned).chain(grain_columns);
-    writer.write_record(headings.map(defuse))?;
 
-    for minion in minions {
-        let grain = |name: &String| minion.grains.as_ref()?.get(name);
-        let grains = grain_names.iter().map(|name| match grain(name) {
+    let rows = minions.iter().map(|minion| {
+        let grain = move |name: &String| minion.grains.as_ref()?.get(name);
+        let grains = grain_names.iter().map(move |name| match grain(name) {
             None | Some(Value::Null) => String::new(),
             Some(Value::String(text)) => text.clone(),
             Some(other) => other.to_string(),
         });
-        writer.write_record(cells(minion).into_iter().chain(grains).map(defuse))?;
-    }
-    writer.into_inner().map_err(csv::IntoInnerError::into_error)
+        cells(minion).into_iter().chain(grains)
+    });
+    spreadsheet::encode(headings, rows)
 }
 
 /// Returns the values of [`COLUMNS`] for `minion`.
@@ -143,16 +152,6 @@ fn cells(minion: &MinionView) -> [String; COLUMNS.len()] {
         minion.drift.map_or(0, |drift| drift.states).to_string(),
         minion.low_disk.clone().unwrap_or_default(),
     ]
-}
-
-/// Makes `cell` safe for a terminal and for a spreadsheet. Control characters become spaces, and
-/// text that would be read as a formula gets a leading apostrophe.
-fn defuse(cell: String) -> String {
-    let cell =
-        if cell.contains(char::is_control) { cell.replace(char::is_control, " ") } else { cell };
-    let is_formula =
-        cell.trim_start().starts_with(['=', '+', '-', '@']) && cell.parse::<i64>().is_err();
-    if is_formula { format!("'{cell}") } else { cell }
 }
 
 #[cfg(test)]

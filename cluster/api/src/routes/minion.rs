@@ -1,10 +1,11 @@
 //! Routes that show the accepted minions: their conditions, connections, state runs and grains.
 //!
-//! To select and count minions, a list reads one small row for each, and the rest from memory. It
+//! To select and count minions, a list reads two small rows for each, and the rest from memory. It
 //! reads the details only of the minions that it returns, and never decodes the grains of a whole
 //! fleet unless the query names some.
 
 use super::extract::Fresh;
+use super::packages::hosts::Host;
 use super::revisions::KnownRevisions;
 use super::{Api, ApiResult};
 use crate::http::{HttpError, Operator, PathPart, Query};
@@ -12,9 +13,10 @@ use axum::Extension;
 use axum::extract::State;
 use roaring::RoaringBitmap;
 use saltern_api_types::minion::{Condition, MinionCounts, MinionOrder, RECENT_RUN_PERIOD};
-use saltern_api_types::query::MinionQuery;
+use saltern_api_types::query::{MinionQuery, TargetQuery};
 use saltern_api_types::statistics::HostSummary;
 use saltern_api_types::{ApiErrorCode, MinionList, MinionView, Presence};
+use saltern_model::access::ReadScope;
 use saltern_model::host::{GrainChange, StateRun};
 use saltern_model::key::KeyState;
 use saltern_store::{StoreError, Tables};
@@ -64,13 +66,16 @@ impl<'a> MinionReader<'a> {
         }
     }
 
-    /// Counts all minions of the cluster by condition.
+    /// Counts all minions of the cluster by condition. The conditions of packages count only for
+    /// the minions in `scope`.
     ///
     /// Fails if the tables cannot be read.
-    pub(super) fn count_all(&self) -> Result<MinionCounts, StoreError> {
+    pub(super) fn count_all(&self, scope: &ReadScope) -> Result<MinionCounts, StoreError> {
         let mut counts = MinionCounts::default();
         for (ordinal, id) in self.tables.accepted() {
-            counts.add(&self.view(ordinal, id)?.conditions);
+            let MinionView { id, mut conditions, .. } = self.view(ordinal, id)?;
+            conditions.retain(|condition| !condition.is_routine() || scope.contains(&id));
+            counts.add(&conditions);
         }
         Ok(counts)
     }
@@ -105,10 +110,15 @@ impl<'a> MinionReader<'a> {
             conditions.push(Condition::Healthy);
         }
 
+        let packages = self.tables.package_summary(ordinal)?;
+        conditions.extend(packages.has_security_updates().then_some(Condition::SecurityUpdates));
+        conditions.extend(packages.needs_reboot.then_some(Condition::RebootNeeded));
+
         let name_of = |master| master_name(self.master_list.as_ref(), master);
         let stock_reports = self.api.presence.stock_reports(&id);
         Ok(MinionView {
             conditions,
+            patch_status: Host::new(self.api, ordinal, id.clone(), packages).status(),
             os: health.os,
             address: health.address,
             last_run: health.last_run,
@@ -180,13 +190,7 @@ pub(super) async fn find(
 ) -> ApiResult<MinionList> {
     let words = search_words(&query)?;
     let grain_names = grain_names(&query)?;
-    let targeted = match parse_target(&query)? {
-        Some(target) => {
-            let actor = operator.actor();
-            Some(api.jobs.resolve(Some(&actor), &target).await?.0)
-        }
-        None => None,
-    };
+    let targeted = resolve_target(api, &operator, &query.selection()).await?;
 
     let is_plain_list = query.limit.is_none() && grain_names.is_empty();
     let read = move |api: &Api, tables: &Tables| -> Result<MinionList, HttpError> {
@@ -361,10 +365,24 @@ pub(super) fn grain_names(query: &MinionQuery) -> Result<Vec<String>, HttpError>
     Ok(names)
 }
 
+/// Returns the ordinals of the minions that `query` targets, or `None` if it has no target. They
+/// may include minions that `operator` may not read.
+///
+/// Fails with `Invalid` if the target is unusable, and with `Forbidden` if it needs pillar that the
+/// operator may not read.
+pub(super) async fn resolve_target(
+    api: &Api,
+    operator: &Operator,
+    query: &TargetQuery,
+) -> Result<Option<RoaringBitmap>, HttpError> {
+    let Some(target) = parse_target(query)? else { return Ok(None) };
+    Ok(Some(api.jobs.resolve(Some(&operator.actor()), &target).await?.0))
+}
+
 /// Returns the target, or `None` if the query has none.
 ///
 /// Fails with `Invalid` if the query has a `kind` or a `delimiter`, but no `target`.
-fn parse_target(query: &MinionQuery) -> Result<Option<Target>, HttpError> {
+fn parse_target(query: &TargetQuery) -> Result<Option<Target>, HttpError> {
     let Some(expression) = &query.target else {
         if query.kind.is_some() || query.delimiter.is_some() {
             return Err(invalid("kind and delimiter describe a target; also pass target"));
@@ -582,6 +600,6 @@ mod tests {
     #[test]
     fn a_target_kind_without_a_target_is_refused() {
         let query = MinionQuery { kind: Some(TargetKind::Grain), ..MinionQuery::default() };
-        assert!(parse_target(&query).is_err());
+        assert!(parse_target(&query.selection()).is_err());
     }
 }

@@ -67,6 +67,7 @@ pub mod oidc;
 mod openapi;
 pub mod orchestration;
 pub mod output;
+pub mod packages;
 mod patterns;
 pub mod pillar;
 mod preview;

@@ -6,7 +6,8 @@ use super::{
     access, adoption, audit, automation, backup, binaries, changes, clock, cluster, config, drill,
     drill_reports, enrolment, event, event_history, files, forecast, freeze, gateway, history,
     inventory, job, job_control, key, login, machine, member, mine, minion, moves, obstacles, oidc,
-    orchestration, output, pillar, preview, rollout, saved_command, scrape, token, undo, webhook,
+    orchestration, output, packages, pillar, preview, rollout, saved_command, scrape, token, undo,
+    webhook,
 };
 use crate::http::json::Json;
 use saltern_api_types::endpoints::*;
@@ -70,6 +71,10 @@ pub(super) fn routes() -> Vec<Route> {
         ShowHostStatistics::served_by(super::statistics::host).role(Viewer),
         ShowGroupStatistics::served_by(super::statistics::group).role(Viewer),
         RankHosts::served_by(super::statistics::top).role(Viewer),
+        SearchPackages::served_by(packages::search).role(Viewer),
+        ListPatchStatus::served_by(packages::statuses).role(Viewer),
+        ListPackages::served_by(packages::list).role(Viewer),
+        ListPackageChanges::served_by(packages::history).role(Viewer),
         CallRunner::served_by(super::runner::call).role(Viewer),
         ListOrchestrations::served_by(orchestration::list).role(Viewer),
         ShowOrchestration::served_by(orchestration::show).role(Viewer),

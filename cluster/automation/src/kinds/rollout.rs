@@ -20,8 +20,9 @@ use saltern_model::automation::{Automation, Step};
 use saltern_model::rollout::record::Stage;
 use saltern_model::rollout::view::JobPurpose;
 use saltern_model::rollout::{Rollout, RolloutAction};
+use saltern_store::view::MasterTurn;
 use saltern_wire::runner::RunnerCall;
-use saltern_wire::{JobId, Map, Ordinal};
+use saltern_wire::{JobId, LogIndex, Map, Ordinal};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -35,6 +36,11 @@ const ABSENT_AFTER: Duration = Duration::from_secs(10);
 /// The time beyond the rollout's timeout within which a connected minion must finish the checks
 /// that follow a soak time.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(600);
+
+/// The time after which master hosts are skipped if they still wait for the same other one. Any
+/// minion can claim to run a master, and must not keep the minions of other rollouts frozen for
+/// ever. This is an hour more than it normally takes to report the wait as a stall.
+const MASTER_WAIT_MAX: Duration = Duration::from_secs(3 * 3600);
 
 /// The number of requests in a row that must fail for the check of the URL to fail.
 const URL_ATTEMPTS: u32 = 3;
@@ -59,6 +65,10 @@ pub(crate) struct RolloutKind {
     /// The monotonic time at which this leader first saw each minion applying states. The key is
     /// the job's id and the minion's ordinal.
     running_since: BTreeMap<(JobId, u32), Duration>,
+    /// The newest log entry at the time when this leader saw that a master host is next.
+    master_due_at: Option<LogIndex>,
+    /// The last wait for another master host, and the monotonic time at which it was first seen.
+    behind: Option<(MasterTurn, Duration)>,
 }
 
 impl Kind for RolloutKind {
@@ -79,7 +89,10 @@ impl Kind for RolloutKind {
             (Some(lost), _) => Some(RolloutAction::Lose(lost)),
             (None, Stage::Running) => match self.find_overdue(context, &rollout) {
                 Some(overdue) => Some(RolloutAction::TimeOut(overdue)),
-                None => self.find_absent(context, &rollout).map(RolloutAction::Skip),
+                None => {
+                    let skip = self.find_absent(context, &rollout).map(RolloutAction::Skip);
+                    skip.or_else(|| self.check_voters(context, &rollout))
+                }
             },
             (None, _) if rollout.paused_by.is_some() => None,
             (None, Stage::Due(purpose)) => {
@@ -178,6 +191,38 @@ impl RolloutKind {
         let timeout = Duration::from_millis(rollout.spec.request.timeout_ms);
         let offline = self.offline_for(timeout.min(ABSENT_AFTER), now);
         Some(context.tables().waiting_for(&job.jid)? & offline).filter(|absent| !absent.is_empty())
+    }
+
+    /// Returns the step that gives a master host its turn if the cluster can lose a voter, or that
+    /// takes the turn back if it no longer can, or that skips a host which has waited too long.
+    fn check_voters(&mut self, context: &Context, rollout: &Rollout) -> Option<RolloutAction> {
+        let replica = &context.replica;
+        let due_at = self.master_due_at.take();
+
+        match context.tables().master_turn(rollout.spec.id)? {
+            MasterTurn::Due(_) => {
+                // A probe may be older than the previous host's run. A voter that has this entry
+                // has worked since the end of that run.
+                let due_at = due_at.unwrap_or_else(|| replica.revision());
+                if replica.can_lose_voter(due_at) {
+                    return Some(RolloutAction::AdmitMasterHost);
+                }
+                self.master_due_at = Some(due_at);
+                None
+            }
+            MasterTurn::Offered => {
+                (!replica.can_lose_voter(LogIndex(0))).then_some(RolloutAction::WithdrawMasterHost)
+            }
+            turn @ MasterTurn::Behind { .. } => {
+                let now = context.io.clock.monotonic();
+                let known = self.behind.filter(|(earlier, _)| *earlier == turn);
+                let (_, since) = *self.behind.insert(known.unwrap_or((turn, now)));
+
+                // A host for which this rollout itself waits has the rollout's time limit instead.
+                let is_idle = context.tables().unfinished_minions(rollout.spec.id).is_empty();
+                (is_idle && now >= since + MASTER_WAIT_MAX).then_some(RolloutAction::SkipMasterHost)
+            }
+        }
     }
 
     /// Returns the minions that have been offline for `duration` at the monotonic time `now`.

@@ -233,7 +233,8 @@ pub(crate) fn now_ms(context: &Context) -> Result<u64, Blocked> {
 }
 
 /// Plans the run that is due at `due_ms`. The decision skips it if `maxrunning` leaves nothing to
-/// run. With `waits`, the run waits for the earlier ones instead.
+/// run. With `waits`, the run waits for the earlier ones instead. An unfinished rollout of the
+/// schedule always skips it.
 ///
 /// Fails if the run cannot be planned now, but may be later.
 pub(crate) async fn plan_run(
@@ -253,6 +254,11 @@ pub(crate) async fn plan_run(
                       maxrunning to run several at once";
         Blocked(reason.into())
     };
+
+    if let Some(rollout) = tables.unfinished_rollout_of(id) {
+        occurrence.unfinished_rollout = Some(rollout);
+        return Ok(decision(id, occurrence, Err(SkipReason::UnfinishedRollout)));
+    }
 
     let mut schedule = schedule.clone();
     let (arguments, keywords) = schedule.arguments_mut();

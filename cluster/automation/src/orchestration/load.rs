@@ -3,7 +3,7 @@
 use super::execution::{Execution, JournalEntry};
 use super::questions::{History, Questioner};
 use super::session::{COMMENT_CHARS_MAX, Progress, Session, Upload};
-use super::states;
+use super::{rollout, states};
 use crate::context::{Blocked, Context};
 use crate::pillar_values::PillarValues;
 use crate::runners::OrchestrateCall;
@@ -88,6 +88,9 @@ pub(super) async fn load(
         Questioner { context, workflow, grant, arguments: &call, values: &values, stored: &stored };
     if stored.record.form == Form::Execute {
         return questioner.execute().await.map(Loaded::Progress);
+    }
+    if stored.record.form == Form::Rollout {
+        return rollout::advance(&questioner).await.map(Loaded::Progress);
     }
 
     if !stored.record.is_compiled {

@@ -8,6 +8,7 @@
 //! ```text
 //!   load        compiles the states, or rebuilds a session from the tables
 //!   questions   the jobs of templates and of `salt.execute`, which need no compiled states
+//!   rollout     the two steps of `patch.run` and `rollout.run`, which need none either
 //!   session     fills one log entry: outcomes, results, and the calls that start next
 //!   execution   the run with its parallel states, and the journal; no I/O
 //!   marks       the pauses and soft kills before states; no I/O
@@ -23,6 +24,7 @@ mod execution;
 mod load;
 mod marks;
 mod questions;
+mod rollout;
 mod session;
 mod states;
 

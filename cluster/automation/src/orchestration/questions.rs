@@ -241,7 +241,7 @@ impl Questioner<'_> {
     }
 
     /// Returns a running step for the runner `function`, which follows the stored steps.
-    fn new_step(&self, id: String, function: &str) -> StepUpdate {
+    pub(super) fn new_step(&self, id: String, function: &str) -> StepUpdate {
         let step = OrchestrationStep {
             id,
             name: function.into(),
@@ -285,7 +285,7 @@ impl Questioner<'_> {
 
 /// Returns the result of a round in which nothing happens. The orchestration is woken when the job
 /// ends.
-fn idle() -> Progress {
+pub(super) fn idle() -> Progress {
     Progress::Idle { wake_after: None, paused: None }
 }
 

@@ -10,7 +10,7 @@ use crate::context::Context;
 use earlier::StoppedRollout;
 use roaring::RoaringBitmap;
 use saltern_api_types::{ApiError, ApiErrorCode};
-use saltern_model::access::{Actor, Grant, ReadScope};
+use saltern_model::access::{Grant, ReadScope};
 use saltern_model::environment::FileRevision;
 use saltern_model::freeze::name_some;
 use saltern_model::rollback::History;
@@ -42,16 +42,25 @@ pub(crate) struct RollbackDraft {
     pub notices: Vec<String>,
 }
 
-/// Computes the rollback of `spec` if `actor` starts it. `minions` has the ordinals of its minions
+/// Computes the rollback of `spec` if `who` starts it. `minions` has the ordinals of its minions
 /// in the order of the waves. With `no_rollback`, only `earlier_runs` is filled in.
 ///
 /// Fails if the request names a revision that cannot be selected, or if the tables cannot be read.
 pub(crate) async fn draft(
     context: &Context,
-    actor: &Actor,
+    who: &str,
+    grant: &Grant,
     spec: &RolloutSpec,
     minions: Vec<u32>,
 ) -> Result<RollbackDraft, ApiError> {
+    if spec.is_patch() {
+        if spec.request.back_to.is_some() {
+            let message = "packages have no revision to go back to; remove --back-to";
+            return Err(ApiError::new(ApiErrorCode::Invalid, message));
+        }
+        return Ok(RollbackDraft::default());
+    }
+
     let tables = context.tables();
     let saltenv = saltenv_of(spec)?;
     let environment = saltenv.clone().unwrap_or_else(Environment::base);
@@ -93,7 +102,7 @@ pub(crate) async fn draft(
         }
         Ok(rollback)
     };
-    let mut rollback = context.jobs.matching().run(&actor.name, compute).await??;
+    let mut rollback = context.jobs.matching().run(who, compute).await??;
     let earlier_runs = rollback.replaced.take_groups();
     if spec.request.no_rollback {
         return Ok(RollbackDraft { earlier_runs, ..RollbackDraft::default() });
@@ -114,8 +123,7 @@ pub(crate) async fn draft(
 
     // With --back-to, a missing permission refuses the start instead.
     if spec.request.back_to.is_none() {
-        let grant = context.jobs.grant_of(actor);
-        let denied = denied_minions(tables, &grant, actor, spec, &rollback.steps);
+        let denied = denied_minions(tables, grant, who, spec, &rollback.steps);
         rollback.leave_out(&denied, Gap::Denied);
     }
 
@@ -250,11 +258,11 @@ fn minions_without_former_grains(
     Ok(minions)
 }
 
-/// Returns the minions of those `steps` that `actor`, who has `grant`, may not run.
+/// Returns the minions of those `steps` that `who`, with `grant`, may not run.
 fn denied_minions(
     tables: &Tables,
     grant: &Grant,
-    actor: &Actor,
+    who: &str,
     spec: &RolloutSpec,
     steps: &[RollbackStep],
 ) -> RoaringBitmap {
@@ -262,7 +270,7 @@ fn denied_minions(
     for step in steps {
         let call = DescribedCall::look_up(&spec.rollback_call(step));
         let names: Vec<MinionId> = tables.sorted_names(&step.minions);
-        if grant.may_run(&actor.name, &call, names.iter().map(Some)).is_err() {
+        if grant.may_run(who, &call, names.iter().map(Some)).is_err() {
             denied |= &step.minions;
         }
     }

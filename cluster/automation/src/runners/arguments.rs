@@ -89,6 +89,16 @@ impl Arguments {
             .transpose()
     }
 
+    /// Returns the argument `name` as `parse` reads its text. An error names the argument.
+    pub(super) fn parsed_with<T, E: Display>(
+        &self,
+        name: &str,
+        parse: impl FnOnce(&str) -> Result<T, E>,
+    ) -> Result<Option<T>, ApiError> {
+        let parsed = self.text(name)?.map(|text| parse(&text)).transpose();
+        parsed.map_err(|error| self.wrong(name, &error.to_string()))
+    }
+
     pub(super) fn number(&self, name: &str) -> Result<Option<u64>, ApiError> {
         let convert = |value| {
             let number = scalar_text(value).and_then(|text| text.parse::<u64>().ok());

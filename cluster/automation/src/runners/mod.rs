@@ -31,6 +31,7 @@ mod pillar_files;
 mod probes;
 mod python;
 mod python_jobs;
+mod rollout;
 mod targets;
 
 pub(crate) use cloud::MapFileCall;
@@ -40,6 +41,7 @@ pub(crate) use orchestrate::OrchestrateCall;
 pub use outside::{Outside, OutsideFailure};
 pub(crate) use outside::{OutsideCall, Slot};
 pub(crate) use python::PythonSession;
+pub(crate) use rollout::RolloutCall;
 
 use arguments::Arguments;
 use execute::is_for_orchestration_minion;

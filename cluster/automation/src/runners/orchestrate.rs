@@ -3,6 +3,7 @@
 use super::arguments::Arguments;
 use super::execute::ExecuteCall;
 use super::invalid;
+use super::rollout::RolloutCall;
 use saltern_api_types::ApiError;
 use saltern_model::access::Grant;
 use saltern_model::automation::orchestration::OrchestrationStart;
@@ -11,7 +12,7 @@ use saltern_store::Tables;
 use saltern_wire::config::list_items;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, TreeKind};
-use saltern_wire::runner::catalog::{Callee, Work, classify, opens_job};
+use saltern_wire::runner::catalog::{Callee, Work, classify, opens_job, starts_rollout};
 use saltern_wire::runner::{Form, RunnerCall};
 use saltern_wire::stale::Staleness;
 use saltern_wire::{Map, Value};
@@ -20,7 +21,8 @@ use serde_json::json;
 /// The arguments of `state.orchestrate_single` that are not passed on to the state.
 const OWN_ARGUMENTS: [&str; 3] = ["fun", "test", "pillar"];
 
-/// A validated call of one of the `state.orchestrate*` runners, or of a runner that opens a job.
+/// A validated call of one of the `state.orchestrate*` runners, or of a runner that opens a job or
+/// starts a rollout.
 #[derive(Debug)]
 pub(crate) struct OrchestrateCall {
     form: Form,
@@ -40,7 +42,13 @@ impl OrchestrateCall {
     /// Fails with `Invalid` if it is a call of another function, or if an argument is wrong.
     pub(crate) fn parse(call: &RunnerCall) -> Result<Self, ApiError> {
         if opens_job(&call.function) {
-            return ExecuteCall::parse(call).map(|parsed| Self::of_job(&parsed.call.function));
+            return ExecuteCall::parse(call)
+                .map(|parsed| Self::without_states(&parsed.call.function));
+        }
+        if starts_rollout(&call.function) {
+            let RolloutCall { target, pillar, is_dry_run, .. } = RolloutCall::parse(call)?;
+            let plain = Self::without_states(&format!("{} {}", call.function, target.expression));
+            return Ok(Self { form: Form::Rollout, pillar, test: is_dry_run, ..plain });
         }
 
         let other = || {
@@ -65,7 +73,7 @@ impl OrchestrateCall {
             Form::Sls => sls_source(&arguments)?,
             Form::Single => single_source(&arguments, &bound)?,
             Form::High => ("(high data)".into(), Source::High(arguments.map("data")?.into())),
-            Form::Execute => return Err(other()),
+            Form::Execute | Form::Rollout => return Err(other()),
         };
         Ok(Self {
             form,
@@ -83,11 +91,11 @@ impl OrchestrateCall {
         })
     }
 
-    /// Returns an orchestration without states, whose only job runs `function`.
-    fn of_job(function: &str) -> Self {
+    /// Returns an orchestration without states, which is named after its `work`.
+    fn without_states(work: &str) -> Self {
         Self {
             form: Form::Execute,
-            name: format!("({function:.198})"),
+            name: format!("({work:.198})"),
             source: Source::High(Map::new().into()),
             saltenv: Environment::default(),
             pillarenv: None,

@@ -221,7 +221,10 @@ impl World {
     }
 
     fn with_settings(config: &Value, settings: Settings) -> Self {
-        let replica = MemoryReplica::bootstrap_with(1, settings).remove(0);
+        Self::on(MemoryReplica::bootstrap_with(1, settings).remove(0), config)
+    }
+
+    fn on(replica: MemoryReplica, config: &Value) -> Self {
         replica.enrol(&minion("web-1"), &Identity::from_seed([11; 32]));
         replica.enrol(&minion("web-2"), &Identity::from_seed([12; 32]));
 

@@ -63,7 +63,7 @@ use saltern_system::lock::Mutex;
 use saltern_wire::cast;
 use saltern_wire::io::{Clock, Entropy, draw};
 use saltern_wire::{LogIndex, LogicalTime, MasterId, RequestId};
-pub use status::{ProbeResult, Quorum, RaftMember, RaftStatus};
+pub use status::{LAG_MAX, ProbeResult, Quorum, RaftMember, RaftStatus};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

@@ -6,6 +6,11 @@ use crate::space::DiskSpace;
 use saltern_model::profile::Profile;
 use saltern_store::HashSample;
 use saltern_wire::{LogicalTime, MasterId};
+use std::collections::BTreeSet;
+
+/// The maximum number of log entries by which a master may lag when it is promoted to voter, is
+/// handed leadership, or has to stand in for another voter.
+pub const LAG_MAX: u64 = 500;
 
 /// A master's view of its contact with a majority of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,4 +94,102 @@ pub struct ProbeResult {
     /// The epoch (sequence number) of the current state secret, the key that the masters share, if
     /// the peer holds that secret.
     pub secret: Option<u64>,
+}
+
+impl RaftStatus {
+    /// Returns how many more voters can fail before the cluster loses its quorum. Returns 0 if this
+    /// master has no quorum now. The voters in `short_of_space` count as failed.
+    pub fn failure_tolerance(&self, short_of_space: &BTreeSet<MasterId>) -> u32 {
+        // Voters can be reachable without forming a quorum, for example during an election.
+        if !self.quorum.fresh {
+            return 0;
+        }
+
+        let voters = self.members.iter().filter(|member| member.voter);
+        let all = voters.clone().count();
+        let working =
+            voters.filter(|member| member.reachable && !short_of_space.contains(&member.id));
+        let majority = all / 2 + 1;
+        u32::try_from(working.count().saturating_sub(majority)).unwrap_or(0)
+    }
+
+    /// Returns whether any one voter may be taken down: the cluster tolerates a failure, and every
+    /// voter is reachable, keeps up, and has the log entry `index_min`.
+    pub fn can_lose_voter(&self, short_of_space: &BTreeSet<MasterId>, index_min: u64) -> bool {
+        let needed = index_min.max(self.last_log.saturating_sub(LAG_MAX));
+        let mut voters = self.members.iter().filter(|member| member.voter);
+
+        self.failure_tolerance(short_of_space) > 0
+            && voters.all(|voter| voter.reachable && voter.last_log >= Some(needed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Builds a Raft status with one voter for each element of `voters`, which says whether that
+    /// voter is reachable.
+    fn raft(voters: &[bool]) -> RaftStatus {
+        let member = |(id, reachable): (usize, &bool)| RaftMember {
+            id: MasterId(id as u64 + 1),
+            voter: true,
+            last_log: Some(0),
+            reachable: *reachable,
+            round_trip_us: None,
+            sessions: None,
+            version: None,
+            level: None,
+        };
+
+        let quorum = Quorum { fresh: true, contact: true, stale_ms: None, leader: None, term: 1 };
+        RaftStatus {
+            quorum,
+            members: voters.iter().enumerate().map(member).collect(),
+            last_log: 0,
+            applied: 0,
+        }
+    }
+
+    #[test]
+    fn failure_tolerance_counts_only_reachable_voters() {
+        for (voters, expect) in [
+            (&[true][..], 0),
+            (&[true, true], 0),
+            (&[true, true, true], 1),
+            (&[true, true, false], 0),
+            (&[true, false, false], 0),
+            (&[true, true, true, true, true], 2),
+            (&[true, true, true, true, false], 1),
+        ] {
+            assert_eq!(raft(voters).failure_tolerance(&BTreeSet::new()), expect, "{voters:?}");
+        }
+    }
+
+    #[test]
+    fn failure_tolerance_is_zero_without_a_quorum() {
+        let mut status = raft(&[true, true, true]);
+        status.quorum.fresh = false;
+        assert_eq!(status.failure_tolerance(&BTreeSet::new()), 0);
+    }
+
+    #[test]
+    fn a_voter_with_a_full_disk_adds_no_failure_tolerance() {
+        let full = BTreeSet::from([MasterId(2)]);
+        assert_eq!(raft(&[true; 3]).failure_tolerance(&full), 0);
+        assert_eq!(raft(&[true; 5]).failure_tolerance(&full), 1);
+    }
+
+    #[test]
+    fn a_voter_can_be_lost_only_if_all_of_three_or_more_keep_up() {
+        let none = BTreeSet::new();
+        let healthy = raft(&[true; 3]);
+        assert!(healthy.can_lose_voter(&none, 0));
+
+        assert!(!raft(&[true; 2]).can_lose_voter(&none, 0));
+        assert!(!raft(&[true, true, true, true, false]).can_lose_voter(&none, 0));
+        assert!(!healthy.can_lose_voter(&BTreeSet::from([MasterId(2)]), 0));
+        assert!(!healthy.can_lose_voter(&none, 1));
+        assert!(!RaftStatus { last_log: LAG_MAX + 1, ..healthy }.can_lose_voter(&none, 0));
+    }
 }

@@ -359,6 +359,11 @@ impl Replica for MemoryReplica {
         LogicalTime::from_unix_micros(BEGIN_MICROS).plus(self.clock.monotonic())
     }
 
+    fn can_lose_voter(&self, _index_min: LogIndex) -> bool {
+        let cluster = self.cluster.lock();
+        cluster.members.len() >= 3 && cluster.backlogs.is_empty()
+    }
+
     async fn sign(&self, subject: &Signable) -> Result<Signature, CaSigningError> {
         // As in a real cluster, signing needs a majority.
         self.confirm(Duration::ZERO)

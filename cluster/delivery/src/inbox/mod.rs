@@ -270,7 +270,7 @@ impl Inbox {
     /// Runs `work` on a blocking thread, in the caller's turn.
     ///
     /// Fails with `Busy` if too much work is waiting or the caller's deadline passes.
-    async fn on_worker<T: Send + 'static>(
+    pub(crate) async fn on_worker<T: Send + 'static>(
         &self,
         caller: InboxCaller,
         work: impl FnOnce(&Tables) -> T + Send + 'static,

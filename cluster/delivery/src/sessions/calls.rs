@@ -79,11 +79,14 @@ pub(crate) fn cost_of(call: &Call) -> u32 {
                 + report.schemas.len() * saltern_wire::limits::SCHEMA_BYTES_MAX
         }
         Call::LastGood(_) => return super::last_good::COST,
+        Call::Packages(call) => return super::packages::cost_of(call),
         Call::Files(call) => super::files::weight(call),
         Call::Pillar(_) => PILLAR_COST_BYTES,
         Call::Peer(_) | Call::RevokeKey { .. } => JOB_BYTES_MAX,
         Call::Freeze { .. } => return super::states::FREEZE_COST,
-        Call::Plan(_) | Call::Startup(..) | Call::TemplateAnswers(_) => return super::states::COST,
+        Call::Plan(_) | Call::Patch(_) | Call::Startup(..) | Call::TemplateAnswers(_) => {
+            return super::states::COST;
+        }
         Call::MineGet { target, .. } => target.expression.len() * 16,
     };
     1 + u32::try_from(bytes / UNIT_BYTES).unwrap_or(u32::MAX - 1)
@@ -199,6 +202,7 @@ pub(crate) async fn execute_call(
             Ok((CallResponse::Done, report_answers(shared, caller, answers).await?))
         }
         Call::LastGood(report) => super::last_good::report(shared, caller, *report).await,
+        Call::Packages(call) => Box::pin(super::packages::report(shared, caller, *call)).await,
         Call::MineReport(reports) => {
             check_reports(&reports)?;
             let _reservation = quota::admit_mine(shared, caller.ordinal, &reports)?;
@@ -230,6 +234,7 @@ pub(crate) async fn execute_call(
         Call::Freeze { at_start } => Ok(super::states::freezes(shared, caller, at_start).await),
         // The minion fetches a plan, the stored result of a dry run.
         Call::Plan(id) => super::states::plan(shared, caller, id).await,
+        Call::Patch(jid) => super::states::patch(shared, caller, jid).await,
         // The minion has started, and asks for its `startup_states` to be run.
         Call::Startup(agent, startup) => {
             super::states::startup(shared, caller, agent, startup).await

@@ -51,6 +51,7 @@ pub mod moves;
 pub mod outbound;
 pub mod output;
 mod pace;
+mod packages;
 mod peers;
 mod probe;
 pub mod promote;

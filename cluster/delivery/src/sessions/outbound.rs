@@ -41,6 +41,7 @@ impl Outbound {
                         CallResponse::Mine(_)
                         | CallResponse::Pillar(_)
                         | CallResponse::Plan(_)
+                        | CallResponse::Patch(_)
                         | CallResponse::Peer(_)
                         | CallResponse::Freezes(_)
                         | CallResponse::Files(_)

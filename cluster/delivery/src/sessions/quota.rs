@@ -8,6 +8,7 @@
 //! | mine values | are refused, unless they are deletions |
 //! | acceptances, grains | are accepted at a low rate, because operators' jobs depend on them |
 //! | last good revisions | are accepted at that rate, because rollbacks depend on them |
+//! | new lists of packages | are refused, and the host's patch status becomes unknown |
 //!
 //! A return also loses its output if the opener of its job has used up its share of the quota.
 //!

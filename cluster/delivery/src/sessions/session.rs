@@ -931,10 +931,18 @@ pub(super) async fn execute_call_in_order(
     })?;
 
     let _write_permit = match &call {
-        Call::Plan(_) | Call::Startup(..) | Call::Freeze { .. } | Call::RevokeKey { .. } => None,
+        Call::Plan(_)
+        | Call::Patch(_)
+        | Call::Startup(..)
+        | Call::Freeze { .. }
+        | Call::RevokeKey { .. } => None,
         // A pillar request takes the permit too, so that it waits for grains that were sent before
         // it.
-        Call::Pillar(_) | Call::Facts(_) | Call::MineReport(_) | Call::TemplateAnswers(_) => {
+        Call::Pillar(_)
+        | Call::Facts(_)
+        | Call::MineReport(_)
+        | Call::TemplateAnswers(_)
+        | Call::Packages(_) => {
             match tokio::time::timeout(time_left(), write_permit.acquire()).await {
                 Ok(permit) => Some(permit.map_err(|_| CallError::Unknown)?),
                 Err(_) => return Err(deadline_expired(&shared.rejections)),

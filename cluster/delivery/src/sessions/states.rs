@@ -12,14 +12,16 @@ use super::{RETRY_AFTER_MS, Sessions, SessionsState};
 use crate::inbox::unreadable_table_error;
 use crate::submit::{JobOrigin, JobSpec, Jobs};
 use crate::watch::changes::planned_outcome;
+use saltern_api_types::grouping::{PATCH_BYTES_MAX, PATCH_TOO_LARGE};
 use saltern_model::freeze::NAMED_MAX;
-use saltern_store::Tables;
+use saltern_store::{StoreError, Tables};
 use saltern_system::lock::Mutex;
 use saltern_wire::freeze::{Blocks, FreezeOwner, MinionFreezes};
+use saltern_wire::patch::PlannedPatch;
 use saltern_wire::plan::{HASH_KEY, NOT_IN_PLAN, PlanId, StartupStates};
 use saltern_wire::session::{CallError, CallResponse};
 use saltern_wire::testing::planted::{self, Planted};
-use saltern_wire::{LogIndex, Ordinal, RequestId};
+use saltern_wire::{JobId, LogIndex, Ordinal, RequestId};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -133,6 +135,52 @@ pub(super) async fn plan(
     };
 
     Err(CallError::Invalid(reason))
+}
+
+/// Returns the calling minion's part of the patch plan that a rollout applies in the job `jid`.
+///
+/// Fails with `Invalid` if there is no such part, or if it is too large for a reply.
+pub(super) async fn patch(
+    shared: &SessionsState,
+    caller: &Caller<'_>,
+    jid: JobId,
+) -> Result<(CallResponse, LogIndex), CallError> {
+    // An operator may just have closed the window through another master.
+    let time_left = caller.deadline.saturating_sub(shared.io.clock.monotonic());
+    shared.replica.confirm(time_left).await.map_err(|_| CallError::NoQuorum)?;
+
+    let planned = read_patch(shared, jid, caller.ordinal);
+    let planned = planned.map_err(|error| unreadable_table_error(&error))?;
+    let planned = planned.ok_or_else(|| CallError::Invalid(NOT_IN_PLAN.into()))?;
+    if serde_json::json!(planned).to_string().len() > PATCH_BYTES_MAX {
+        return Err(CallError::Invalid(PATCH_TOO_LARGE.into()));
+    }
+    Ok((CallResponse::Patch(planned), shared.replica.revision()))
+}
+
+/// Reads what the minion `ordinal` has returned for the patch plan of the job `jid`. Returns `None`
+/// unless the job belongs to a patch rollout, whose permissions have been checked as such.
+fn read_patch(
+    shared: &SessionsState,
+    jid: JobId,
+    ordinal: Ordinal,
+) -> Result<Option<PlannedPatch>, StoreError> {
+    let tables = shared.replica.tables();
+    let job = tables.job(&jid)?.map(|stored| stored.job).filter(|job| job.is_for(ordinal));
+    let workflow = job.and_then(|job| job.cause?.workflow());
+    let rollout = workflow.and_then(|(_, id)| tables.rollout_record(id));
+    let Some(rollout) = rollout.filter(|rollout| rollout.spec.is_patch()) else { return Ok(None) };
+
+    let endangers_quorum = rollout.spec.master_hosts.contains(ordinal.0)
+        && !shared.replica.can_lose_voter(LogIndex(0));
+
+    let request = rollout.spec.request;
+    let closed = request.window.filter(|name| !tables.is_window_open(name, shared.replica.now()));
+    let closed_window = closed.map(|name| name.0);
+
+    let outcome = planned_outcome(tables, request.plan, ordinal)?;
+    let planned = outcome.and_then(|outcome| PlannedPatch::from_results(&outcome.value));
+    Ok(planned.map(|planned| PlannedPatch { closed_window, endangers_quorum, ..planned }))
 }
 
 /// Reads the hash of each state from a minion's return for the plan `id`.

@@ -53,6 +53,11 @@ impl ValueMemory {
         } else if let Call::TemplateAnswers(answers) = call {
             let values: usize = answers.values().map(|value| VALUE_BYTES + memory_of(value)).sum();
             values + answers.withheld_options.len() * VALUE_BYTES
+        } else if let Call::Packages(call) = call
+            && let Ok(report) = &call.report
+        {
+            let details = &report.details;
+            (details.reboot_reasons.len() + details.outdated_services.len()) * VALUE_BYTES
         } else if let Call::ScheduledRun { report, .. } = call {
             report.values().map(|value| VALUE_BYTES + memory_of(value)).sum()
         } else {

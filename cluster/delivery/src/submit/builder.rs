@@ -7,7 +7,7 @@
 use super::origin::{JobOrigin, Provenance, RevisionSource};
 use super::plan::{self, PlanProperties};
 use super::spec::{Batching, JobSpec, Minions, check_user};
-use super::{Jobs, batch, no_match, staged, undo};
+use super::{Jobs, batch, no_match, patch, staged, undo};
 use roaring::RoaringBitmap;
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_model::access::Actor;
@@ -180,6 +180,7 @@ impl Jobs {
             sealed_call::refuse_sealed(&call.arguments, &call.keywords)?;
             undo::refuse_bad_period(&call)?;
             undo::select_no_revisions(&mut call)?;
+            patch::prepare_plan(&mut call)?;
         }
         if actor.is_some() {
             sealed_call::refuse_masks(&mut call)?;
@@ -204,6 +205,9 @@ impl Jobs {
                 follow_plan(tables, actor, &mut call, &mut targets)?
             }
         };
+        if planned.is_some() {
+            patch::refuse_without_rollout(&call)?;
+        }
         if let (Some(planned), Minions::Matching) = (&planned, &minions) {
             unmatched.extend(plan::removed_minions(tables, actor, &call, planned, &target));
             unmatched.sort();

@@ -18,6 +18,7 @@ mod builder;
 mod edits;
 mod kill;
 mod origin;
+mod patch;
 mod plan;
 mod resolve;
 mod spec;

@@ -2,7 +2,7 @@
 //!
 //! **Invariant.** No job of a rule, a schedule or a minion has a staged revision, and neither has
 //! a job of an orchestration that one of them has started. Nor may such a job take a host back
-//! to an earlier revision (ADR 126).
+//! to an earlier revision (ADR 126). The state machine checks their rollouts (ADR 151).
 
 use super::origin::JobOrigin;
 use saltern_api_types::{ApiError, ApiErrorCode};

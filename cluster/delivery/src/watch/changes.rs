@@ -20,6 +20,7 @@ use saltern_store::{StoreError, Tables};
 use saltern_wire::cast;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::job::Outcome;
+use saltern_wire::patch::is_patch;
 use saltern_wire::plan::{AT_KEYWORD, PLAN, PlanId};
 use saltern_wire::state_call;
 use saltern_wire::state_run::{fingerprint, outline};
@@ -61,6 +62,9 @@ pub fn changes(
     // Group the returns recorded before the cut-off, and list all other minions as missing.
     let mut grouping =
         ChangesBuilder::new(jid, stored.job.revisions.clone().unwrap_or_default(), notices);
+    if is_patch(&stored.job.function, &stored.job.keywords) {
+        grouping.mark_as_patch();
+    }
     let mut latest_return = stored.opened;
     for (ordinal, minion, progress) in minions.iter().cloned() {
         match tables.return_of(&jid, ordinal)? {
@@ -201,13 +205,14 @@ impl DriftTally {
     const RETURNS_MAX: usize = 500;
 
     /// Reads further returns of the plan `jid`. Does nothing if that job has expired, or if it is a
-    /// plan for an earlier revision or for an undo.
+    /// plan for an earlier revision, an undo or a patch run.
     ///
     /// Fails if the tables cannot be read.
     pub fn update(&mut self, tables: &Tables, jid: JobId) -> Result<(), StoreError> {
         let stored = tables.job(&jid)?;
         let stored = stored.filter(|stored| !stored.job.keywords.contains_key(AT_KEYWORD));
-        let stored = stored.filter(|stored| !state_call::is_undo(PLAN, &stored.job.keywords));
+        let stored =
+            stored.filter(|stored| !state_call::has_built_in_states(PLAN, &stored.job.keywords));
         let Some(stored) = stored else { return Ok(()) };
         if self.jid.replace(jid) != Some(jid) {
             self.read.clear();

@@ -24,6 +24,7 @@ use saltern_wire::catalog::{self, Flag};
 use saltern_wire::freeze::RunSource;
 use saltern_wire::function::Invocation;
 use saltern_wire::job::{Job, Outcome};
+use saltern_wire::patch::is_patch;
 use saltern_wire::peer::{PeerCallId, REVOKE_AUTH};
 use saltern_wire::plan::{DEPLOY, PLAN, needs_exact_revisions};
 use saltern_wire::runner::catalog::{Runner, Work, opens_job};
@@ -36,7 +37,7 @@ use saltern_wire::state_run::{
     freeze_refusal, is_untagged_result, outline,
 };
 use saltern_wire::wrapping_functions::FunctionKind;
-use saltern_wire::{JobId, Map, MinionId, Value};
+use saltern_wire::{JobId, LEFT_OUT, Map, MinionId, Value};
 
 /// The functions without the flag `ReturnsStates` with which Salt applies states.
 const OTHER_STATE_RUNS: [&str; 2] = ["state.orchestrate", "state.pkg"];
@@ -59,6 +60,11 @@ pub(crate) async fn translate(
     minion: &Minion,
     job: &Job,
 ) -> Result<Translation, CallError> {
+    if is_patch(&job.function, &job.keywords) {
+        let note = format!("{LEFT_OUT}a stock minion cannot be patched; {}", unsupported::ADOPT);
+        return Ok(Translation::Answer(left_out(note.into())));
+    }
+
     let opened = match context.opened_call(job) {
         Err(SensitiveError::NoKey(_)) => return Err(CallError::Unknown),
         opened => opened.map_err(|error| error.to_string()),

@@ -10,7 +10,7 @@ use saltern_wire::state_call::{LOW, RunMode, StateCall, is_undo};
 use saltern_wire::undo::{CONFIRM_KEYWORD, UNDO_KEYWORD, UNDO_ON_FAILURE_KEYWORD};
 
 /// The remedy for a feature that has no counterpart in Salt.
-const ADOPT: &str = "switch the host to the native minion with `saltern migrate adopt`";
+pub(super) const ADOPT: &str = "switch the host to the native minion with `saltern migrate adopt`";
 
 /// The arguments of built-in functions that Salt accepts and ignores. Each row has the beginning of
 /// the functions' names, the parameter and the remedy.
@@ -39,6 +39,7 @@ pub(super) fn check_function(call: &Invocation) -> Result<(), String> {
         "state.dismiss_owed" | "state.list_owed" => ("owed states", ADOPT),
         UPGRADE => ("minion binaries", "upgrade Salt with the host's package manager"),
         "machine.change" | "machine.inspect" => ("the management of machines", ADOPT),
+        "pkg.inventory" | "pkg.reboot_reasons" => ("the package inventory", ADOPT),
         "statistics.sample" => ("statistics", ADOPT),
         "status.refusals" => ("counts of refused messages", "read the minion's log"),
         "beacons.status" => ("the status of beacons", "run beacons.list"),

@@ -41,9 +41,7 @@ mod share_retries;
 pub mod sweep;
 pub mod wiped;
 
-/// The maximum number of log entries by which a master may lag when it is promoted to voter or is
-/// handed leadership.
-pub const LAG_MAX: u64 = 500;
+pub use saltern_consensus::handle::LAG_MAX;
 
 /// Returns whether this master is the leader and has had recent contact with a majority.
 pub fn is_active_leader(consensus: &Consensus) -> bool {

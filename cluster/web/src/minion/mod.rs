@@ -9,6 +9,7 @@ pub mod connection;
 pub mod data;
 pub mod graphs;
 pub mod history;
+pub mod packages;
 pub mod schedules;
 pub mod state_runs;
 
@@ -43,10 +44,11 @@ use saltern_wire::{JobId, LogicalTime, MinionId};
 use std::sync::Arc;
 
 /// The pages of a minion, in the order of their links.
-const VIEWS: [View; 8] = [
+const VIEWS: [View; 9] = [
     View::Graphs,
     View::States,
     View::Jobs,
+    View::Packages,
     View::Grains,
     View::Pillar,
     View::Mine,
@@ -63,6 +65,8 @@ pub enum View {
     States,
     /// The jobs that targeted the minion.
     Jobs,
+    /// The packages, their pending updates and their history.
+    Packages,
     /// The grains and their changes.
     Grains,
     /// The pillar, with secrets masked.
@@ -182,6 +186,7 @@ impl View {
             Self::Graphs => "Graphs",
             Self::States => "States",
             Self::Jobs => "Jobs",
+            Self::Packages => "Packages",
             Self::Grains => "Grains",
             Self::Pillar => "Pillar",
             Self::Mine => "Mine",
@@ -195,6 +200,7 @@ impl View {
             Self::Graphs => return minion_path(minion),
             Self::States => "states",
             Self::Jobs => "jobs",
+            Self::Packages => "packages",
             Self::Grains => "grains",
             Self::Pillar => "pillar",
             Self::Mine => "mine",

@@ -74,6 +74,7 @@ def write_minion_config(config, master):
         settings = programs.minion_settings(config, directory / "data")
     if master:
         settings.update(master=f"{master.address}:{master.port}", ca_fingerprint=master.fingerprint)
+        settings.update(package_inventory=False)
     return programs.write_config(directory / "minion.yaml", settings)
 
 

@@ -45,6 +45,8 @@ impl ExpensiveInput {
                 ListMinionRevisions::ROUTE,
                 DownloadInventoryCsv::ROUTE,
                 DownloadInventoryJson::ROUTE,
+                SearchPackages::ROUTE,
+                ListPatchStatus::ROUTE,
                 CallRunner::ROUTE,
                 ListAudit::ROUTE,
                 ListEvents::ROUTE,
@@ -70,6 +72,8 @@ impl ExpensiveInput {
                 "GET /ui/mine",
                 "GET /ui/minions",
                 "GET /ui/inventory",
+                "GET /ui/packages",
+                "GET /ui/packages/export",
                 "GET /ui/statistics",
                 "GET /ui/jobs",
                 "GET /ui/keys",
@@ -99,7 +103,7 @@ impl ExpensiveInput {
 }
 
 /// Returns the name under which `call` is listed as a way to send an expensive input. Returns
-/// `None` if the call's cost is bounded by its length.
+/// `None` if the call's cost is bounded by its length, or by a fixed price for its worst case.
 pub fn entrance_of_call(call: &Call) -> Option<&'static str> {
     match call {
         Call::MineGet { .. } => Some(MINE_GET),
@@ -112,11 +116,13 @@ pub fn entrance_of_call(call: &Call) -> Option<&'static str> {
         | Call::Facts(_)
         | Call::Files(_)
         | Call::Plan(_)
+        | Call::Patch(_)
         | Call::Freeze { .. }
         | Call::Events(_)
         | Call::CheckEventTag(_)
         | Call::TemplateAnswers(_)
         | Call::LastGood(_)
+        | Call::Packages(_)
         | Call::RevokeKey { .. }
         | Call::ScheduledRun { .. }
         | Call::Statistics(_)
@@ -162,6 +168,8 @@ mod tests {
         ShowMinion::ROUTE,
         ListStateRuns::ROUTE,
         ListGrainChanges::ROUTE,
+        ListPackages::ROUTE,
+        ListPackageChanges::ROUTE,
         ShowHostStatistics::ROUTE,
         ChangeLabels::ROUTE,
         ParkMinionKey::ROUTE,
@@ -302,6 +310,7 @@ mod tests {
         "GET /ui/minions/{id}/states",
         "GET /ui/minions/{id}/jobs",
         "GET /ui/minions/{id}/grains",
+        "GET /ui/minions/{id}/packages",
         "GET /ui/minions/{id}/mine",
         "GET /ui/minions/{id}/schedules",
         "GET /ui/minions/{id}/connection",

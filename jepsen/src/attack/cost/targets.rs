@@ -12,9 +12,9 @@ use futures::future::join_all;
 use saltern_api_types::endpoints::{
     AcceptKeys, AddEnrolments, CallRunner, CreateToken, DeleteKeys, DownloadInventoryCsv,
     DownloadInventoryJson, Endpoint, FreezeMinions, ListAudit, ListEvents, ListJobs, ListMine,
-    ListMinionRevisions, ListMinions, ListObstacles, PreviewBranch, PushAutomations, RankHosts,
-    RejectKeys, ReplaceAccess, ShowGroupStatistics, StoreSecret, SubmitJob, TryRule,
-    UnfreezeMinions,
+    ListMinionRevisions, ListMinions, ListObstacles, ListPatchStatus, PreviewBranch,
+    PushAutomations, RankHosts, RejectKeys, ReplaceAccess, SearchPackages, ShowGroupStatistics,
+    StoreSecret, SubmitJob, TryRule, UnfreezeMinions,
 };
 use saltern_fleet::jobs;
 use saltern_model::access::{CallPattern, Grant, PATTERNS_MAX, Role};
@@ -157,6 +157,11 @@ async fn send_target(
         {
             get(attack, entrance, description, expected, &selection).await?;
         }
+        for entrance in [ListPatchStatus::ROUTE, "GET /ui/packages", "GET /ui/packages/export"] {
+            get(attack, entrance, description, expected, &selection).await?;
+        }
+        let search = format!("name=*&{selection}");
+        get(attack, SearchPackages::ROUTE, description, expected, &search).await?;
         get(attack, "GET /ui/run", description, expected, &query).await?;
         for entrance in ["GET /ui/minions", "GET /ui/inventory", "GET /ui/statistics"] {
             get(attack, entrance, description, expected, &query).await?;
@@ -220,6 +225,8 @@ async fn send_globs(attack: &CostAttack<'_>) -> anyhow::Result<()> {
             (ListJobs::ROUTE, "function"),
             (ListAudit::ROUTE, "action"),
             (ListEvents::ROUTE, "tag"),
+            (SearchPackages::ROUTE, "name"),
+            ("GET /ui/packages", "name"),
             ("GET /ui/audit", "action"),
             ("GET /ui/events", "tags"),
             ("GET /ui/keys", "id"),

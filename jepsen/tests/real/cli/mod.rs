@@ -8,6 +8,7 @@ mod everyday;
 mod imported;
 mod orchestration_states;
 mod orchestrations;
+mod packages;
 mod python_runners;
 mod reactor;
 mod recorded;

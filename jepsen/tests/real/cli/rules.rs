@@ -47,6 +47,8 @@ fn further_arguments(path: &str) -> &'static str {
         "minion dismiss" => "--owed nginx",
         "job give-up" => "minion-1",
         "rollout approve" => "--wave 2",
+        // A minion that reports no packages might have the package.
+        "package search" => "absent",
         "pillar explain" => "port",
         "automation list" => "--kind beacon",
         "automation retry" => "1.0",

@@ -27,6 +27,7 @@ const PAGES: &[&str] = &[
     "/ui/",
     "/ui/minions",
     "/ui/statistics",
+    "/ui/packages",
     "/ui/keys",
     "/ui/machines",
     "/ui/jobs",

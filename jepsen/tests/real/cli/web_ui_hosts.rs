@@ -29,11 +29,11 @@ const SHOP: &str = "\
 const SECRET: &str = "correct-horse-battery";
 
 /// A browser that is signed in to the web UI of a test cluster.
-struct Visit {
-    browser: Browser,
-    shell: Shell,
+pub(super) struct Visit {
+    pub(super) browser: Browser,
+    pub(super) shell: Shell,
     /// The URL of the master, without a path.
-    site: String,
+    pub(super) site: String,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -125,7 +125,7 @@ impl Visit {
         Ok(())
     }
 
-    fn sign_in(&mut self) -> anyhow::Result<()> {
+    pub(super) fn sign_in(&mut self) -> anyhow::Result<()> {
         let token = self.shell.run("cat $LAB/master-1/data/api.token")?;
         self.open("/ui/")?;
         self.browser.tab_to("#token")?;
@@ -360,13 +360,13 @@ impl Visit {
         Ok(())
     }
 
-    fn open(&mut self, path: &str) -> anyhow::Result<()> {
+    pub(super) fn open(&mut self, path: &str) -> anyhow::Result<()> {
         self.browser.open(&format!("{}{path}", self.site))
     }
 
     /// Activates the link or button `selector`, and waits for a page whose title begins with
     /// `title`.
-    fn follow(&mut self, selector: &str, title: &str) -> anyhow::Result<()> {
+    pub(super) fn follow(&mut self, selector: &str, title: &str) -> anyhow::Result<()> {
         // The mark tells the old page from a new one with the same title.
         self.browser.evaluate("window.isOldPage = true")?;
         self.browser.tab_to(selector)?;
@@ -387,7 +387,7 @@ impl Visit {
 
     /// Checks that the open page fits a phone and a laptop. With `SALTERN_SCREENSHOTS`, also saves
     /// screenshots whose names contain `name`.
-    fn check_layout(&mut self, name: &str) -> anyhow::Result<()> {
+    pub(super) fn check_layout(&mut self, name: &str) -> anyhow::Result<()> {
         let screenshot_dir = std::env::var_os("SALTERN_SCREENSHOTS").map(PathBuf::from);
 
         for (is_dark, width) in [(true, 390), (false, 390), (true, 1280), (false, 1280)] {

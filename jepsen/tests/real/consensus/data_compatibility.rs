@@ -109,7 +109,9 @@ impl Fixture {
     fn start(&self, name: &str, program: &Path) -> anyhow::Result<Process> {
         let config = self.path(&format!("{name}.yaml")).display().to_string();
         let arguments = ["run".into(), "-c".into(), config];
-        Ok(Process::start(name, program, &arguments, self.home.path(), &self.environment()?)?)
+        let mut environment = self.environment()?;
+        environment.insert("SALTERN_MINION_PACKAGE_INVENTORY".into(), "false".into());
+        Ok(Process::start(name, program, &arguments, self.home.path(), &environment)?)
     }
 
     /// Runs `saltern` with the words of `arguments`, and returns its JSON output.

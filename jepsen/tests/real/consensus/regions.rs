@@ -328,7 +328,8 @@ async fn a_distant_learner_accepts_minions_publishes_jobs_and_serves_reads() -> 
     let ca_fingerprint = &cluster.ca_fingerprint;
     let data = minion.data();
     let config = format!(
-        "id: {}\nmaster:\n  - {}:{port}\nca_fingerprint: {ca_fingerprint}\ndata_dir: {}\n",
+        "id: {}\nmaster:\n  - {}:{port}\nca_fingerprint: {ca_fingerprint}\ndata_dir: {}\n\
+         package_inventory: false\n",
         minion.id,
         learner.address,
         data.display()

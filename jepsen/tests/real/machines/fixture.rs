@@ -132,6 +132,7 @@ impl Cloud {
             "enrolment_token": input["token"],
             "grains": input["grains"],
             "data_dir": dir.join("data"),
+            "package_inventory": false,
         });
         std::fs::create_dir(&dir)?;
         std::fs::write(dir.join("minion.yaml"), config.to_string())?;

@@ -80,7 +80,7 @@ fn a_minion_lists_all_its_problems(shell: &Shell) -> anyhow::Result<()> {
 fn a_minion_starts_from_the_files_of_cloud_init(shell: &Shell) -> anyhow::Result<Child> {
     shell.run(
         "mkdir $LAB/cloud && cd $LAB/cloud && echo '# defaults' > minion.yaml && \
-         grep -E '^(master:|  - |ca_fingerprint:)' $LAB/minion-1/minion.yaml > minion && \
+         grep -E '^(master:|  - |ca_fingerprint:|package_)' $LAB/minion-1/minion.yaml > minion && \
          echo 'id: cloud-1' >> minion && printf -- '---\\nrole: web\\n...\\n' > grains",
     )?;
 

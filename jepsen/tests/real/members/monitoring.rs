@@ -31,7 +31,7 @@ const METRIC_LIST_HEADER: &str = "\
 
 /// The allowed metric labels. Each has a bounded set of values, so none is a path. Only
 /// `account`, `subject` and `waits_for` name jobs, minions or users, and only a few of them.
-const LABELS: [&str; 25] = [
+const LABELS: [&str; 26] = [
     "account",
     "window",
     "kind",
@@ -41,6 +41,7 @@ const LABELS: [&str; 25] = [
     "transport",
     "phase",
     "provider",
+    "patch_status",
     "class",
     "peer",
     "reason",

@@ -113,6 +113,40 @@ async fn a_plan_shows_its_problems_and_a_rollout_refuses_a_faulty_state() -> any
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_schedule_rolls_out_states_once_although_its_leaders_are_killed() -> anyhow::Result<()> {
+    let mut scenario = RolloutScenario::start().await?;
+    scenario.publish("two")?;
+    scenario.run("saltern freeze minion-4 --automatic --reason repair --yes")?;
+
+    // An interval has its first occurrence at once.
+    scenario.run(
+        "echo \"schedule: {nightly: {function: rollout.run, hours: 24, kwargs: {tgt: '*', waves: \
+         '1,100%', approve: true}}}\" > automation.yaml; saltern automation push automation.yaml \
+         --yes",
+    )?;
+    scenario.shell.retry("saltern automation history nightly | grep 'started call'")?;
+    scenario.replace_leader().await?;
+
+    let list = "saltern --consistent rollout list | grep -oP '^\\d{20}'";
+    let id = scenario.shell.retry(list)?.trim().to_owned();
+    scenario.wait_until_shown(&id, "Waiting for an operator to approve wave 2")?;
+    scenario.expect_applied("two", &[1])?;
+    scenario.check("! saltern automation run nightly --yes", 0, &[&id, "still open or frozen"])?;
+
+    scenario.run(&format!("saltern rollout approve {id} --wave 2"))?;
+    scenario.replace_leader().await?;
+
+    let history = "saltern automation history nightly | tee /dev/stderr";
+    scenario.shell.retry(&format!("{history} | grep 'returned (plan .*, rollout {id})'"))?;
+    ensure!(scenario.shell.retry(list)?.trim() == id, "the schedule has started another rollout");
+    scenario.expect_applied("two", &[1, 2, 3])?;
+
+    // The freeze does not stop the call of an operator.
+    scenario.check("salt-run rollout.run '*'", 0, &["1 minion changed"])?;
+    scenario.expect_applied("two", &[1, 2, 3, 4])
+}
+
 impl RolloutScenario {
     /// Starts the cluster, and applies the version `one` to all minions.
     async fn start() -> anyhow::Result<Self> {
@@ -366,6 +400,14 @@ impl RolloutScenario {
         let line = format!("saltern apply {plan} {options} --yes --async -o json");
         let view: serde_json::Value = serde_json::from_str(&self.run(&line)?)?;
         view["id"].as_str().map(str::to_owned).with_context(|| format!("no id in {view}"))
+    }
+
+    /// Kills the leader, and starts it again once the other masters have a quorum.
+    async fn replace_leader(&mut self) -> anyhow::Result<()> {
+        let leader = self.test_cluster.leader(0).await?;
+        self.test_cluster.kill_master(leader)?;
+        self.shell.retry("saltern --consistent rollout list")?;
+        self.test_cluster.start_master(leader)
     }
 
     fn unfreeze(&self, id: &str) -> anyhow::Result<()> {

@@ -4,12 +4,13 @@
 //! package manager, and first completes the work of an interrupted one. apt is told never to
 //! interpret a package name as a regular expression.
 
+use super::apt_policy::Policy;
 use super::provider::{
     AlteredFile, AvailableVersions, Download, Holds, InstallItem, Inventory, PackageProvider,
     Versions, configured_environment, is_download_only, run_when_unlocked,
 };
 use super::version::VersionScheme;
-use super::{info, inventory};
+use super::{info, inventory, refresh_record};
 use crate::{Access, Args, FunctionError, Host, HostMut, Program, ProgramOutput};
 use saltern_wire::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -112,8 +113,8 @@ impl PackageProvider for Apt {
             return Ok(Map::new().into());
         }
 
-        let update = configured_environment(host, "aptpkg", host.tool("apt-get -q update"))
-            .args(args.switches(&[("failhard", "--error-on=any")])?);
+        let output = run_update(host, args)?;
+        refresh_record::record(host, &check_update(&output));
 
         // Report each index as Salt does: true if fetched, false on error, null if unchanged. A
         // line reads like `Get:1 http://host stable InRelease [151 kB]`.
@@ -128,7 +129,7 @@ impl PackageProvider for Apt {
             Some((index.split(" [").next()?.to_owned(), fetched))
         };
 
-        Ok(run_apt(host, &update, args)?.checked()?.lines().filter_map(parse_index_line).collect())
+        Ok(output.checked()?.lines().filter_map(parse_index_line).collect())
     }
 
     fn available_versions(
@@ -138,27 +139,12 @@ impl PackageProvider for Apt {
         args: &Args,
     ) -> Result<BTreeMap<String, AvailableVersions>, FunctionError> {
         let policy = host.tool("apt-cache -q -o APT::Cmd::Pattern-Only=true policy");
-        // The output has a line with each package's name, followed by its candidate and a table
-        // of versions with their priorities. `***` marks the installed version.
-        let mut offers: Vec<(String, AvailableVersions)> = Vec::new();
-        for line in host.output(&policy.args(args.options(RELEASE_OPTIONS)?).args(names))?.lines() {
-            let words: Vec<&str> = line.split_whitespace().collect();
-            match (&words[..], offers.last_mut()) {
-                ([name], _) => {
-                    offers.push((name.trim_end_matches(':').into(), AvailableVersions::default()))
-                }
-                (["Candidate:", version], Some((_, offer))) => offer.candidate = (*version).into(),
-                (["Installed:", _], _) => {}
-                (["***", version, priority] | [version, priority], Some((_, offer)))
-                    if priority.parse::<i32>().is_ok() =>
-                {
-                    offer.versions.push((*version).into());
-                }
-                _ => {}
-            }
-        }
-
-        Ok(offers.into_iter().filter(|(_, offer)| offer.candidate != "(none)").collect())
+        let output = host.output(&policy.args(args.options(RELEASE_OPTIONS)?).args(names))?;
+        let available = |(name, policy): (String, Policy)| {
+            let versions = policy.offers.into_iter().map(|offer| offer.version).collect();
+            Some((name, AvailableVersions { candidate: policy.candidate?, versions }))
+        };
+        Ok(Policy::parse_all(&output).into_iter().filter_map(available).collect())
     }
 
     fn upgrades(
@@ -322,7 +308,7 @@ fn upgrade_verb(dist_upgrade: bool) -> &'static str {
 
 /// Builds the `apt-get` command, without its subcommand, for installing or upgrading. Modified
 /// configuration files are kept unless `force_conf_new` is set.
-fn installer(host: &Host, args: &Args) -> Result<Program, FunctionError> {
+pub(super) fn installer(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     let conflicts: &[&str] =
         if args.flag("force_conf_new", false)? { &["confnew"] } else { &["confold", "confdef"] };
     let recommends = args.optional_flag("install_recommends")?;
@@ -340,27 +326,8 @@ fn installer(host: &Host, args: &Args) -> Result<Program, FunctionError> {
 /// Runs the `apt-get` command `transaction` non-interactively, waiting for the lock if necessary.
 /// If an earlier dpkg run was interrupted, repairs the package database first.
 fn run_transaction(host: &HostMut, transaction: Program, args: &Args) -> Result<(), FunctionError> {
-    let variables = args.texts_by_name("env")?;
-
-    // Runs a program with all prompts switched off. The state's `env` takes precedence.
-    let run = |program: Program| {
-        let unattended = configured_environment(host, "aptpkg", program)
-            .env("DEBIAN_FRONTEND", "noninteractive")
-            .env("APT_LISTBUGS_FRONTEND", "none")
-            .env("APT_LISTCHANGES_FRONTEND", "none")
-            .env("UCF_FORCE_CONFFOLD", "1");
-        let program =
-            variables.iter().fold(unattended, |program, (name, value)| program.env(name, value));
-        host.change(|| run_apt(host, &program, args))
-    };
-
-    // An interrupted dpkg leaves unfinished packages, or entries in its journal directory.
-    let is_interrupted = || {
-        Ok::<_, FunctionError>(
-            !inventory(host)?.unfinished.is_empty()
-                || !host.children("/var/lib/dpkg/updates")?.is_empty(),
-        )
-    };
+    let run = |program: Program| run_unattended(host, program, args);
+    let is_interrupted = || is_interrupted(host, &*inventory(host)?);
 
     if is_interrupted()? {
         // A dpkg that is still running looks like an interrupted one. This command waits for it.
@@ -381,19 +348,68 @@ fn run_transaction(host: &HostMut, transaction: Program, args: &Args) -> Result<
         run(repair.args(&inventory(host)?.half_unpacked))?;
     }
 
-    let output = run(transaction.arg("-oDPkg::Use-Pty=false"))?;
+    check_transaction(run(transaction.arg("-oDPkg::Use-Pty=false"))?)
+}
 
-    // Include stdout in the error, because apt explains unmet dependencies there.
+/// Returns whether dpkg has left unfinished packages in `inventory`, or entries in its journal.
+pub(super) fn is_interrupted(host: &Host, inventory: &Inventory) -> Result<bool, FunctionError> {
+    Ok(!inventory.unfinished.is_empty() || !host.children("/var/lib/dpkg/updates")?.is_empty())
+}
+
+/// Runs `program` with all prompts switched off. The state's `env` takes precedence.
+pub(super) fn run_unattended(
+    host: &HostMut,
+    program: Program,
+    args: &Args,
+) -> Result<ProgramOutput, FunctionError> {
+    let unattended = configured_environment(host, "aptpkg", program)
+        .env("DEBIAN_FRONTEND", "noninteractive")
+        .env("APT_LISTBUGS_FRONTEND", "none")
+        .env("APT_LISTCHANGES_FRONTEND", "none")
+        .env("UCF_FORCE_CONFFOLD", "1");
+    let variables = args.texts_by_name("env")?;
+    let program =
+        variables.iter().fold(unattended, |program, (name, value)| program.env(name, value));
+    host.change(|| run_apt(host, &program, args))
+}
+
+/// Fails if the transaction with this `output` has failed. The error includes the standard output,
+/// because apt explains unmet dependencies there.
+pub(super) fn check_transaction(output: ProgramOutput) -> Result<(), FunctionError> {
     ProgramOutput { stderr: format!("{}\n{}", output.stdout, output.stderr), ..output }
         .checked()
         .map(drop)
+}
+
+/// Runs `apt-get update`.
+pub(super) fn run_update(host: &Host, args: &Args) -> Result<ProgramOutput, FunctionError> {
+    let update = configured_environment(host, "aptpkg", host.tool("apt-get -q update"))
+        .args(args.switches(&[("failhard", "--error-on=any")])?);
+    run_apt(host, &update, args)
+}
+
+/// Fails unless the `apt-get update` with this `output` has refreshed every index. apt exits with 0
+/// if a repository cannot be reached, or if its signature is no longer valid.
+pub(super) fn check_update(output: &ProgramOutput) -> Result<(), FunctionError> {
+    let is_failure =
+        |line: &&str| line.starts_with("E: ") || line.starts_with("W: Failed to fetch");
+    match output.stderr.lines().find(is_failure) {
+        Some(failure) => Err(FunctionError::Failed(format!(
+            "cannot refresh the package indexes ({failure}); fix or remove that repository"
+        ))),
+        None => output.clone().checked().map(drop),
+    }
 }
 
 /// Runs an apt command as soon as no other process holds one of apt's locks.
 ///
 /// apt's own option to wait is not enough, because it does not cover the locks on the indexes and
 /// on the downloads.
-fn run_apt(host: &Host, program: &Program, args: &Args) -> Result<ProgramOutput, FunctionError> {
+pub(super) fn run_apt(
+    host: &Host,
+    program: &Program,
+    args: &Args,
+) -> Result<ProgramOutput, FunctionError> {
     run_when_unlocked(host, program, args, |output| {
         output.stderr.lines().find(|line| line.starts_with("E: Could not get lock"))
     })

@@ -1,10 +1,12 @@
 //! The package provider for dnf and rpm.
 
+use super::dnf_output::{Offers, parse_holds, parse_list, parse_offers};
 use super::provider::{
     AlteredFile, AvailableVersions, Download, Group, Holds, InstallItem, Inventory,
     PackageProvider, Versions, configured_environment, is_download_only,
 };
 use super::rpm;
+use super::rpm_updates::newest_versions;
 use super::version::VersionScheme;
 use crate::{Args, FunctionError, Host, HostMut, Program};
 use saltern_wire::{Map, Value};
@@ -27,6 +29,17 @@ const SWITCHES: &[(&str, &str)] = &[
     ("allowerasing", "--allowerasing"),
     ("security", "--security"),
 ];
+
+/// The command that lists the locks. Without its options, dnf would download the indexes first.
+pub(super) const LIST_LOCKS: &str = "dnf --quiet --cacheonly --disablerepo=* versionlock list";
+
+/// The exit code of `dnf check-update` when there are updates.
+const HAS_UPDATES: i32 = 100;
+
+/// The architectures that a host can have packages of besides its own. They tell the name
+/// `glibc.i686` from the name `python3.11`.
+const FOREIGN_ARCHITECTURES: [&str; 9] =
+    ["i386", "i486", "i586", "i686", "x86_64", "x86_64_v2", "armv7hl", "ppc", "s390"];
 
 /// The package provider for the RedHat family.
 pub(super) struct Dnf;
@@ -82,11 +95,20 @@ impl PackageProvider for Dnf {
             package_versions.candidate.clone_from(&version);
             package_versions.versions.push(version);
         }
+
+        // The candidate depends on the priorities of the repositories, which `repoquery` ignores.
+        if available.values().any(|offer| offer.versions.len() > 1) {
+            let list = host.output(&dnf(host, args)?.arg("list").args(available.keys()))?;
+            for (name, version) in newest_versions(host, &parse_list(&list)?) {
+                available.entry(name).and_modify(|offer| offer.candidate = version);
+            }
+        }
         Ok(available)
     }
 
     fn upgrades(&self, host: &Host, _: bool, args: &Args) -> Result<Versions, FunctionError> {
-        Ok(self.repoquery(host, &["--upgrades".into()], args)?.into_iter().collect())
+        let offers = check_update(host, &dnf(host, args)?.arg("check-update"))?;
+        Ok(newest_versions(host, &offers.upgrades))
     }
 
     fn suffix(&self) -> &'static str {
@@ -133,7 +155,7 @@ impl PackageProvider for Dnf {
         args: &Args,
     ) -> Result<(), FunctionError> {
         let install = dnf(host, args)?.arg(if reinstall { "reinstall" } else { "install" });
-        let install = install.args(items.iter().map(|item| item.to_argument('-')));
+        let install = install.args(package_specs(host, items)?);
         if !args.flag("update_holds", false)? {
             return host.execute(&install);
         }
@@ -167,19 +189,7 @@ impl PackageProvider for Dnf {
 
     /// Lists the locks of dnf's plugin `versionlock`.
     fn holds(&self, host: &Host) -> Result<Holds, FunctionError> {
-        let output = host.output(&host.tool("dnf --quiet versionlock list"))?;
-
-        // dnf 4 prints `NAME-EPOCH:VERSION-RELEASE.*`, and dnf 5 prints `Package name: NAME`. A
-        // leading `!` marks an excluded version, which is not a hold.
-        let mut holds = Holds::new();
-        for line in output.lines().filter(|line| !line.starts_with('!')) {
-            let name = line.strip_prefix("Package name: ").or_else(|| {
-                let (name_and_epoch, _) = line.strip_suffix(".*")?.split_once(':')?;
-                Some(name_and_epoch.rsplit_once('-')?.0)
-            });
-            holds.extend(name.map(|name| (name.to_owned(), String::new())));
-        }
-        Ok(holds)
+        Ok(parse_holds(&host.output(&host.tool(LIST_LOCKS))?))
     }
 
     fn hold(&self, host: &HostMut, names: &[String], held: bool) -> Result<(), FunctionError> {
@@ -201,6 +211,41 @@ impl PackageProvider for Dnf {
         }
         Ok(Some(group))
     }
+}
+
+/// Runs a `dnf check-update` command.
+pub(super) fn check_update(host: &Host, command: &Program) -> Result<Offers, FunctionError> {
+    let output = host.query(command)?;
+    if output.retcode != HAS_UPDATES {
+        return output.checked().map(|_| Offers::default());
+    }
+    parse_offers(&output.stdout)
+}
+
+/// Returns the arguments that select `items`.
+pub(super) fn package_specs(
+    host: &Host,
+    items: &[InstallItem],
+) -> Result<Vec<String>, FunctionError> {
+    fn split_foreign(name: &str) -> Option<(&str, &str)> {
+        name.rsplit_once('.').filter(|(_, suffix)| FOREIGN_ARCHITECTURES.contains(suffix))
+    }
+
+    // dnf would take `glibc-2-1.i686` to fulfil `glibc-2-1` too, and skip the native package.
+    let inventory = super::inventory(host)?;
+    let installed = inventory.installed.keys().map(String::as_str);
+    let names = installed.chain(items.iter().filter_map(InstallItem::name));
+    let ambiguous = BTreeMap::from_iter(names.filter_map(split_foreign));
+
+    let spec = |item: &InstallItem| {
+        let InstallItem::Version(name, version) = item else { return item.to_argument('-') };
+        let native = host.grain("cpuarch").filter(|_| ambiguous.contains_key(name.as_str()));
+        match split_foreign(name).or(native.map(|native| (name.as_str(), native))) {
+            Some((name, architecture)) => format!("{name}-{version}.{architecture}"),
+            None => item.to_argument('-'),
+        }
+    };
+    Ok(items.iter().map(spec).collect())
 }
 
 /// Adds the packages in the output of `dnf group info` to `group`. Returns the names of the groups
@@ -239,8 +284,12 @@ fn dnf(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     let settings = args.items("setopt")?;
     let args = &args.with("setopt", settings);
 
-    Ok(configured_environment(host, "yumpkg", host.tool("dnf --quiet --assumeyes"))
-        .args(args.options(OPTIONS)?)
-        .args(args.switches(SWITCHES)?)
-        .args(is_download_only(args)?.then_some("--downloadonly")))
+    Ok(configured_environment(
+        host,
+        "yumpkg",
+        host.tool("dnf --quiet --assumeyes --setopt=color=never"),
+    )
+    .args(args.options(OPTIONS)?)
+    .args(args.switches(SWITCHES)?)
+    .args(is_download_only(args)?.then_some("--downloadonly")))
 }

@@ -6,7 +6,7 @@ use super::install::InstallPlan;
 use super::requested::{RequestedPackage, VersionRequest, package_name};
 use super::{
     available_versions, inventory, is_newer_than_all, packages_to_remove, provider, purge_changes,
-    refresh, refresh_if, refresh_once, track_changes, version_of,
+    refresh, refresh_if, refresh_once, report, track_changes, version_of,
 };
 use crate::{Args, Function, FunctionError, FunctionOutput, FunctionResult, Host, HostMut};
 use saltern_wire::target::Glob;
@@ -20,6 +20,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("pkg.hold", |host, args| set_held(host, args, true)),
     Function::reads("pkg.info_installed", info_installed),
     Function::writes("pkg.install", install),
+    Function::reads("pkg.inventory", report::inventory),
     Function::reads("pkg.latest_version", latest_version),
     Function::reads("pkg.list_downloaded", list_downloaded),
     Function::reads("pkg.list_pkgs", list_pkgs),
@@ -27,6 +28,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::reads("pkg.list_upgrades", list_upgrades),
     Function::reads("pkg.owner", owner),
     Function::writes("pkg.purge", |host, args| remove(host, args, true)),
+    Function::reads("pkg.reboot_reasons", report::reboot_reasons),
     Function::writes("pkg.refresh_db", |host, args| Ok(refresh(host, args)?.into())),
     Function::writes("pkg.remove", |host, args| remove(host, args, false)),
     Function::writes("pkg.unhold", |host, args| set_held(host, args, false)),

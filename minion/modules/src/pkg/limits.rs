@@ -50,7 +50,7 @@ fn missing_in_provider(query: &Query<'_>) -> Option<String> {
         "Debian" | "Suse" => "pkg.group_installed",
         "Arch" => {
             "pkg.downloaded pkg.held pkg.hold pkg.info_installed pkg.list_downloaded \
-             pkg.list_repos pkg.unheld pkg.unhold pkgrepo.absent pkgrepo.managed"
+             pkg.list_repos pkg.patched pkg.unheld pkg.unhold pkgrepo.absent pkgrepo.managed"
         }
         _ => return None,
     };

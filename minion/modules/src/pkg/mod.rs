@@ -12,25 +12,37 @@
 //! refreshes them, as Salt's `test=True` does.
 
 mod apt;
+mod apt_policy;
+mod apt_updates;
 mod dnf;
+mod dnf_output;
+mod dnf_updates;
 mod downloaded;
 mod functions;
 mod group;
 mod hold;
 mod info;
 mod install;
+mod kernel;
 mod limits;
 mod pacman;
+mod patched;
 mod provider;
+mod refresh_record;
 pub(crate) mod repo;
+mod report;
 mod requested;
 mod rpm;
+mod rpm_updates;
 mod states;
+mod update_provider;
 mod version;
 mod zypper;
+mod zypper_updates;
 
 pub(crate) use functions::FUNCTIONS;
 pub(crate) use limits::LIMITS;
+pub use report::package_watch_paths;
 pub(crate) use states::STATES;
 
 use crate::{Args, FunctionError, Host};

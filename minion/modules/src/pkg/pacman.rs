@@ -1,15 +1,28 @@
 //! The package provider for pacman.
 //!
 //! Installing a package upgrades the rest of the system only with `sysupgrade=True`.
+//!
+//! Arch Linux does not support partial upgrades. So there is no `pkg.patched`, and `pkg.inventory`
+//! refreshes its own copy of the indexes. With newer indexes in pacman's database, the next
+//! installation would be a partial upgrade.
 
 use super::provider::{
     AlteredFile, AvailableVersions, Group, InstallItem, Inventory, PackageProvider, Versions,
     is_download_only,
 };
+use super::refresh_record::cache_writer;
+use super::update_provider::UpdateProvider;
 use super::version::VersionScheme;
+use crate::host::cache_dir;
 use crate::{Args, FunctionError, Host, HostMut, Program};
 use saltern_wire::Value;
+use saltern_wire::packages::{InstalledPackage, PackageUpdate};
+use saltern_wire::target::Glob;
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+/// The database of installed packages, which has a directory for each.
+const LOCAL_DATABASE: &str = "/var/lib/pacman/local";
 
 /// The package provider for Arch Linux.
 pub(super) struct Pacman;
@@ -153,6 +166,102 @@ impl PackageProvider for Pacman {
         let default: Vec<String> = members.lines().map(Into::into).collect();
         Ok((!default.is_empty()).then(|| Group { default, ..Group::default() }))
     }
+}
+
+impl UpdateProvider for Pacman {
+    fn watched_paths(&self) -> &'static [&'static str] {
+        &["/etc/pacman.conf", LOCAL_DATABASE]
+    }
+
+    fn qualified_name(&self, _: &Host, name: &str, _: &str) -> String {
+        name.into()
+    }
+
+    /// Reads the files of the database, because pacman does not print the source of a package.
+    fn packages(&self, host: &Host) -> Result<Vec<InstalledPackage>, FunctionError> {
+        let ignored = host.output(&host.tool("pacman-conf IgnorePkg"))?;
+
+        let mut packages = Vec::new();
+        for path in host.glob(&format!("{LOCAL_DATABASE}/*/desc"))? {
+            let description = host.read_text(path)?.unwrap_or_default();
+            let field = |heading| description.lines().skip_while(|line| *line != heading).nth(1);
+            let (Some(name), Some(version)) = (field("%NAME%"), field("%VERSION%")) else {
+                continue;
+            };
+            packages.push(InstalledPackage {
+                name: name.into(),
+                architecture: field("%ARCH%").unwrap_or("any").into(),
+                version: version.into(),
+                source: field("%BASE%").unwrap_or(name).into(),
+                source_version: version.into(),
+                is_held: ignored.lines().any(|glob| Glob::new(glob).matches(name)),
+            });
+        }
+        Ok(packages)
+    }
+
+    fn updates(
+        &self,
+        host: &Host,
+        installed: &[InstalledPackage],
+    ) -> Result<Vec<PackageUpdate>, FunctionError> {
+        if installed.is_empty() {
+            return Err(FunctionError::Failed(format!(
+                "{LOCAL_DATABASE} has no packages; if pacman uses another DBPath, link it there"
+            )));
+        }
+        for repository in host.output(&host.tool("pacman-conf --repo-list"))?.lines() {
+            if !host.is_file(own_database().join(format!("sync/{repository}.db"))) {
+                return Err(FunctionError::Failed(format!(
+                    "there is no index of {repository}; run pkg.inventory with refresh=True"
+                )));
+            }
+        }
+
+        // The line of a package on hold ends with `[ignored]`.
+        let update = |line: &str| {
+            let [name, _, "->", version, ..] = Vec::from_iter(line.split(' '))[..] else {
+                return None;
+            };
+            let package = installed.iter().find(|package| package.name == name)?;
+            Some(PackageUpdate {
+                name: name.into(),
+                architecture: package.architecture.clone(),
+                version: version.into(),
+                is_security: None,
+            })
+        };
+        let query = on_own_database(host, "pacman --query --upgrades");
+        Ok(run_query(host, &query)?.lines().filter_map(update).collect())
+    }
+
+    fn refresh_strictly(&self, host: &Host, _: &Args) -> Result<(), FunctionError> {
+        let database = own_database();
+        let cache = cache_writer(host);
+        cache.create_dirs(&database)?;
+        cache.symlink(&database.join("local"), &host.path(LOCAL_DATABASE))?;
+
+        // A refresh that was killed leaves its lock behind, where no operator would look for it.
+        cache.remove(database.join("db.lck"))?;
+        host.output(&on_own_database(host, "pacman --sync --refresh --logfile /dev/null")).map(drop)
+    }
+
+    fn check_patchable(&self, _: &Host, _: &Args) -> Result<(), FunctionError> {
+        Err(FunctionError::Failed(
+            "pkg.patched does not support pacman, which can only upgrade all packages to their \
+             newest versions; use pkg.uptodate"
+                .into(),
+        ))
+    }
+}
+
+/// Returns the directory with the indexes of `pkg.inventory`, and a link to [`LOCAL_DATABASE`].
+fn own_database() -> PathBuf {
+    Path::new(cache_dir()).join("pacman")
+}
+
+fn on_own_database(host: &Host, command: &'static str) -> Program {
+    host.tool(command).arg(format!("--dbpath={}", host.path(own_database()).display()))
 }
 
 /// Runs a pacman query and returns its output. pacman also exits with 1 if the result is empty, so

@@ -1,5 +1,6 @@
 //! The interface between the `pkg.*` functions and a package manager.
 
+use super::update_provider::UpdateProvider;
 use super::version::VersionScheme;
 use crate::limit::Layer;
 use crate::{Args, FunctionError, Host, HostMut, Program, ProgramOutput, python};
@@ -149,7 +150,7 @@ impl AlteredFile {
 /// Callers validate package names before passing them. Each implementation reads the options that
 /// it supports from `args`. A method fails if an option is malformed or the package manager reports
 /// an error.
-pub(super) trait PackageProvider {
+pub(super) trait PackageProvider: UpdateProvider {
     /// Returns the rules by which this package manager compares versions.
     fn scheme(&self) -> VersionScheme;
 
@@ -264,7 +265,7 @@ pub(super) trait PackageProvider {
 }
 
 /// Returns the error for a `feature` that Salt does not have for the host's package manager either.
-fn lacks(feature: &str) -> FunctionError {
+pub(super) fn lacks(feature: &str) -> FunctionError {
     FunctionError::Failed(format!(
         "the provider for this host's package manager does not support {feature}; run the package \
          manager with cmd.run"

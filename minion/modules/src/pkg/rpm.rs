@@ -4,6 +4,7 @@ use super::provider::{AlteredFile, Inventory};
 use super::version::VersionScheme;
 use crate::{Args, ArgumentError, FunctionError, Host};
 use saltern_wire::{Map, Value};
+use std::collections::BTreeMap;
 
 /// The keys of `pkg.info_installed`, each with the query format that yields its value.
 const INFO_FIELDS: &[(&str, &str)] = &[
@@ -41,25 +42,52 @@ pub(super) fn normalize<'a>(host: &Host, name: &'a str) -> &'a str {
     name.rsplit_once('.').filter(|(_, arch)| is_native(arch)).map_or(name, |(name, _)| name)
 }
 
-/// Reads the RPM database.
+/// Returns the name that a package has in `pkg.list_pkgs`.
+pub(super) fn qualified_name(host: &Host, name: &str, architecture: &str) -> String {
+    normalize(host, &format!("{name}.{architecture}")).into()
+}
+
+/// Returns `version` without the epoch 0. rpm prints that epoch if the package states it, dnf 5
+/// prints it in some places, and dnf 4 and zypper never do.
+pub(super) fn plain_version(version: &str) -> String {
+    version.strip_prefix("0:").unwrap_or(version).into()
+}
+
+/// Splits `NAME-VERSION-RELEASE` into the name and the rest. Returns `None` for any other text.
+pub(super) fn split_name(text: &str) -> Option<(&str, &str)> {
+    let (at, _) = text.rmatch_indices('-').nth(1)?;
+    Some((&text[..at], &text[at + 1..]))
+}
+
+/// Reads the RPM database. Several versions of one package are sorted from the oldest to the
+/// newest.
 pub(super) fn inventory(host: &Host) -> Result<Inventory, FunctionError> {
     let query = host
         .tool("rpm --query --all --queryformat")
         .arg(r"%{NAME}.%{ARCH} %{EVR}[ %{PROVIDENAME}]\n");
+    let output = host.output(&query)?;
+
     let mut inventory = Inventory::default();
-    for line in host.output(&query)?.lines() {
+    let mut packages = BTreeMap::<&str, Vec<String>>::new();
+    for line in output.lines() {
         let mut words = line.split(' ');
         let (Some(name), Some(version)) = (words.next(), words.next()) else { continue };
-        let versions = inventory.installed.entry(normalize(host, name).into()).or_default();
-        versions.extend([if versions.is_empty() { "" } else { "," }, version]);
+        packages.entry(normalize(host, name)).or_default().push(plain_version(version));
         inventory.provided.extend(words.map(Into::into));
+    }
+
+    packages.remove(KEY_PACKAGE);
+    for (name, mut versions) in packages {
+        versions.sort_by(|left, right| VersionScheme::Rpm.compare(left, right, false));
+        inventory.installed.insert(name.into(), versions.join(","));
     }
     Ok(inventory)
 }
 
 /// Returns the version of the package in the package file `file`.
 pub(super) fn version_in(host: &Host, file: &str) -> Result<String, FunctionError> {
-    host.output(&host.tool("rpm --query --queryformat %{EVR} --package").arg(file))
+    let query = host.tool("rpm --query --queryformat %{EVR} --package").arg(file);
+    Ok(plain_version(&host.output(&query)?))
 }
 
 /// Returns the name of the package in the package file `file`.

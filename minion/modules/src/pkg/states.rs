@@ -6,7 +6,7 @@ use super::provider::{Holds, InstallItem, Versions};
 use super::requested::{RequestedPackage, VersionRequest};
 use super::version::VersionScheme;
 use super::{
-    downloaded, group, inventory, packages_to_remove, provider, purge_changes, refresh_if,
+    downloaded, group, inventory, packages_to_remove, patched, provider, purge_changes, refresh_if,
     refresh_once, track_changes, version_of,
 };
 use crate::{
@@ -66,6 +66,13 @@ pub(crate) const STATES: &[StateFunction] = &[
         check: latest,
         watch: Some(latest),
     },
+    StateFunction::new(
+        "pkg.patched",
+        parameters!(
+            "name, security=False, only=None, planned=None, refresh=None, lock_timeout=120"
+        ),
+        patched::patched,
+    ),
     StateFunction {
         name: "pkg.purged",
         parameters: REMOVAL,

@@ -7,8 +7,8 @@ use super::provider::{
     AlteredFile, AvailableVersions, Download, Holds, InstallItem, Inventory, PackageProvider,
     Versions, configured_environment, is_download_only, run_when_unlocked,
 };
-use super::rpm;
 use super::version::VersionScheme;
+use super::{refresh_record, rpm};
 use crate::limit::Layer;
 use crate::{Args, FunctionError, Host, HostMut, Program, ProgramOutput, python};
 use saltern_wire::{Map, Value};
@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 const LOCKED: i32 = 7;
 
 /// The exit code when no package matches a name.
-const NOT_FOUND: i32 = 104;
+pub(super) const NOT_FOUND: i32 = 104;
 
 /// The exit codes that only inform: there are no repositories (6), patches are available (100 and
 /// 101), a restart is needed (102 and 103), a repository was skipped (106), or a package's script
@@ -26,7 +26,7 @@ const NOT_FOUND: i32 = 104;
 const INFORMATIONAL: [i32; 7] = [6, 100, 101, 102, 103, 106, 107];
 
 /// The file in which zypper stores its locks, as stanzas that blank lines separate.
-const LOCKS_FILE: &str = "/etc/zypp/locks";
+pub(super) const LOCKS_FILE: &str = "/etc/zypp/locks";
 
 /// The package provider for the Suse family.
 pub(super) struct Zypper;
@@ -41,9 +41,7 @@ impl PackageProvider for Zypper {
     }
 
     fn inventory(&self, host: &Host) -> Result<Inventory, FunctionError> {
-        let mut inventory = rpm::inventory(host)?;
-        inventory.installed.remove(rpm::KEY_PACKAGE);
-        Ok(inventory)
+        rpm::inventory(host)
     }
 
     /// Runs `zypper refresh`, and returns for each repository whether its index was rebuilt.
@@ -56,8 +54,13 @@ impl PackageProvider for Zypper {
             .args(is_forced.then_some("--force"))
             .args(args.options(&[("repos", "--repo")])?);
 
+        let output = run(host, &refresh, args)?;
+        if output.retcode == 0 && args.get("repos").is_none() {
+            refresh_record::record(host, &Ok(()));
+        }
+
         let mut repositories = Map::new();
-        for line in checked(run(host, &refresh, args)?)?.lines() {
+        for line in checked(output)?.lines() {
             let is_rebuilt = line.starts_with("Building repository");
             if let Some(name) = line.split('\'').nth(1)
                 && (is_rebuilt || line.ends_with("is up to date."))
@@ -230,7 +233,7 @@ impl PackageProvider for Zypper {
 }
 
 /// Builds a `zypper` command that never prompts, without its subcommand.
-fn zypper(host: &Host) -> Program {
+pub(super) fn zypper(host: &Host) -> Program {
     configured_environment(host, "zypperpkg", host.tool("zypper --non-interactive"))
 }
 
@@ -262,7 +265,11 @@ fn execute(host: &HostMut, program: &Program, args: &Args) -> Result<(), Functio
 }
 
 /// Runs a zypper command as soon as no other process holds zypper's lock.
-fn run(host: &Host, program: &Program, args: &Args) -> Result<ProgramOutput, FunctionError> {
+pub(super) fn run(
+    host: &Host,
+    program: &Program,
+    args: &Args,
+) -> Result<ProgramOutput, FunctionError> {
     run_when_unlocked(host, program, args, |output| {
         let mut lines = output.stderr.lines().chain(output.stdout.lines());
         let message = lines.find(|line| line.contains("locked")).unwrap_or("zypper is locked");
@@ -276,19 +283,24 @@ fn checked(output: ProgramOutput) -> Result<String, FunctionError> {
         return Ok(output.stdout);
     }
 
+    strictly_checked(output)
+}
+
+/// Returns zypper's standard output. Fails unless its exit code is 0.
+pub(super) fn strictly_checked(output: ProgramOutput) -> Result<String, FunctionError> {
     // Include stdout in the error, because zypper explains conflicts there.
     let stderr = format!("{}\n{}", output.stdout, output.stderr).trim().to_owned();
     ProgramOutput { stderr, ..output }.checked()
 }
 
 /// Returns the attributes of each element called `name` in zypper's XML output, as text.
-fn elements<'a>(xml: &'a str, name: &str) -> Vec<&'a str> {
+pub(super) fn elements<'a>(xml: &'a str, name: &str) -> Vec<&'a str> {
     let tags = xml.split('<').filter_map(|tag| tag.split('>').next()?.strip_prefix(name));
     tags.filter(|attributes| attributes.starts_with(' ')).collect()
 }
 
 /// Returns the value of the attribute `name` among `attributes`, or an empty string.
-fn attribute<'a>(attributes: &'a str, name: &str) -> &'a str {
+pub(super) fn attribute<'a>(attributes: &'a str, name: &str) -> &'a str {
     let rest = attributes.split_once(&format!(" {name}=\"")).map_or("", |(_, rest)| rest);
     rest.split('"').next().unwrap_or_default()
 }

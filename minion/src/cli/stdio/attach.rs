@@ -132,6 +132,8 @@ fn configure(start: &AttachStart) -> Result<Config, MinionCliError> {
     keys.id = Some(start.id.to_string());
     keys.master = Some(OneOrMany::Many(start.masters.iter().map(ToString::to_string).collect()));
     keys.log_level.get_or_insert_with(|| "warn".into());
+    // The login may lack the permission to refresh the package index.
+    keys.package_inventory.get_or_insert(false);
     let uses_own_dir = keys.data_dir.is_none() && !rustix::process::geteuid().is_root();
 
     let mut config = build_config(keys, start.id.as_str()).map_err(MinionCliError::config)?;

@@ -156,6 +156,9 @@ pub(crate) fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, C
         config.statistics_interval = None;
     }
 
+    config.package_inventory = keys.package_inventory.unwrap_or(config.package_inventory);
+    config.package_refresh = keys.package_refresh.unwrap_or(config.package_refresh);
+
     config.schedule = keys.schedule.unwrap_or_default();
     config.beacons = keys.beacons.unwrap_or_default();
     for (kind, entries) in [(Kind::Schedule, &config.schedule), (Kind::Beacon, &config.beacons)] {

@@ -85,6 +85,7 @@ impl Engine {
             return Ok(Admission::Skipped(result));
         }
 
+        let configured_test = run_context.option("test");
         if options.is_always_dry() {
             run_context.template_data.set_option("test", true.into());
         }
@@ -136,8 +137,8 @@ impl Engine {
         let mut facts = StartFacts {
             grains_blackout: blackout_in(&self.host.context.grains),
             test_mode: run_context
-                .test_mode_source(&controls)
-                .filter(|_| options.inherits_test_mode()),
+                .test_mode_source(&configured_test, &controls)
+                .filter(|_| options.inherits_test_mode() || options.is_patch_plan()),
             pillar_blackout: controls.blackout,
             ..self.facts_of_call(&function, options)
         };
@@ -177,7 +178,7 @@ impl Engine {
     /// Returns whether the run is that of an automatic job, and can wait for the run lock. A run
     /// that another run has started, directly or through `salt-call`, would wait for ever.
     fn may_wait_as_automatic_job(&self) -> bool {
-        self.run_context.location.source == RunSource::Automatic
+        self.run_context.location.source.is_automatic()
             && self.host.context.job.is_some_and(|jid| !RunLock::is_held_by(&self.data_dir, jid))
     }
 
@@ -189,6 +190,7 @@ impl Engine {
             is_job: context.job.is_some(),
             may_change_host: runs_states && Mode::of(self, options).is_real(),
             must_really_apply: options.must_really_apply(),
+            is_patch_plan: options.is_patch_plan(),
             is_in_shadow_mode: self.run_context.settings.salt.shadow,
             ..StartFacts::new(&context.id, function, self.run_context.location.source)
         }
@@ -217,7 +219,7 @@ impl Engine {
     /// The masters withdraw only jobs that have not started, and a job that waits for the lock has
     /// already been accepted. The minion must therefore make this check itself.
     fn refuse_if_stopped(&self) -> Result<(), StateRunError> {
-        let is_automatic = self.run_context.location.source == RunSource::Automatic;
+        let is_automatic = self.run_context.location.source.is_automatic();
         let remote = self.run_context.remote.as_ref().filter(|_| is_automatic);
         let Some(remote) = remote else { return Ok(()) };
 

@@ -215,9 +215,12 @@ impl<'a> Applying<'a> {
             }
 
             // Perform the call and pass its outcome back to the state engine.
-            let mut outcome = engine
-                .perform(call, observer, &self.reboots)
-                .unwrap_or_else(|failure| Outcome::Failed(failure.to_string()));
+            let performed = match self.intercept_patch_reboot(&call, &run).transpose() {
+                Some(report) => report.map(Outcome::State),
+                None => engine.perform(call, observer, &self.reboots),
+            };
+            let mut outcome =
+                performed.unwrap_or_else(|failure| Outcome::Failed(failure.to_string()));
             if let (Outcome::State(report), Some(state)) = (&mut outcome, run.current()) {
                 aggregate.add_changes_to_report(state, report);
                 report.warnings.extend(warning);

@@ -74,7 +74,8 @@ impl Applying<'_> {
 
     /// Returns `None` unless this is a real run of SLS files of a cluster.
     pub(super) fn describe_cluster_run(&self, low: &Low) -> Option<ClusterRun> {
-        if !self.mode.is_real() || AD_HOC_VERBS.contains(&self.options.verb) {
+        let is_ad_hoc = AD_HOC_VERBS.contains(&self.options.verb) || self.options.patch.is_some();
+        if !self.mode.is_real() || is_ad_hoc {
             return None;
         }
         let args = self.options.args;

@@ -49,6 +49,7 @@ mod options;
 mod owed;
 mod parallel;
 mod partial;
+mod patch;
 mod phases;
 mod pillar;
 mod pillar_passes;

@@ -5,6 +5,7 @@
 
 use saltern_modules::{Args, ArgumentError};
 use saltern_wire::health_check::HEALTH_KEYWORD;
+use saltern_wire::patch::Patch;
 use saltern_wire::plan::{PlanId, STARTUP_KEYWORD};
 use saltern_wire::undo::{CONFIRM_KEYWORD, UNDO_KEYWORD, UNDO_ON_FAILURE_KEYWORD, check_period};
 use saltern_wire::{Map, Value};
@@ -53,6 +54,8 @@ pub(super) struct RunOptions<'a> {
     pub undo_on_failure: bool,
     /// The jids of which the call undoes the newest, instead of applying states.
     pub undoes: Option<String>,
+    /// The patch run that the call plans or applies, instead of SLS files.
+    pub patch: Option<Patch>,
 }
 
 impl CallOptions {
@@ -106,7 +109,15 @@ impl<'a> RunOptions<'a> {
 
         let is_exclusive = !verb.starts_with("show_") && !args.flag("concurrent", false)?;
         let queue = if is_exclusive { args.optional_flag("queue")? } else { Some(false) };
-        let time_limit = args.seconds("time_limit")?;
+
+        let has_plan = matches!(verb, "plan" | "apply_plan");
+        let patch = if has_plan { Patch::from_args(args)? } else { None };
+
+        // Killing a package manager can leave a host unable to boot. The rollout's own time limit
+        // counts the host as failed, and lets it finish.
+        let is_patching = patch.is_some() && verb == "apply_plan";
+        let time_limit =
+            if is_patching { Some(Duration::ZERO) } else { args.seconds("time_limit")? };
 
         let may_be_terse = matches!(verb, "apply" | "sls" | "highstate" | "test");
         let terse = may_be_terse.then(|| args.flag("terse", false)).transpose()?;
@@ -122,6 +133,7 @@ impl<'a> RunOptions<'a> {
         }
 
         Ok(Self {
+            patch,
             confirm_within,
             undo_on_failure,
             undoes: runs_to_undo(verb, args)?,
@@ -146,6 +158,11 @@ impl<'a> RunOptions<'a> {
     /// Returns whether the verb is a dry run, whatever the argument `test` says.
     pub(super) fn is_always_dry(&self) -> bool {
         matches!(self.verb, "test" | "plan" | "request")
+    }
+
+    /// Returns whether the call makes the plan of a patch run.
+    pub(super) fn is_patch_plan(&self) -> bool {
+        self.patch.is_some() && self.is_always_dry()
     }
 
     /// Returns whether the minion's test mode applies, because the call does not decide for itself.

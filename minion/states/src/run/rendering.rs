@@ -150,12 +150,19 @@ impl<'a> Rendering<'a> {
     }
 
     /// Builds the high data for `state.<verb>`. `single`, `high` and `template*` take it from
-    /// their arguments. All other verbs render the named SLS or those of the top file.
+    /// their arguments, and a patch run has its own. All other verbs render the named SLS or those
+    /// of the top file.
     fn render_high_data(&self) -> Result<High, StateRunError> {
         let RunOptions { verb, args, .. } = *self.options;
         let renderer = &self.renderer;
         let mut environment = self.engine.run_context.environment();
         let keep_key_order = true;
+        if let Some(patch) = &self.options.patch {
+            let document =
+                Document::from_data(from_json(&self.declare_patch(patch)?, keep_key_order));
+            return Ok(High::from_document(renderer, &environment, None, &document)?);
+        }
+
         let document = match verb {
             "single" => {
                 // As in Salt, `__env__` is the environment of the state, and `saltenv` overrides

@@ -10,6 +10,8 @@
 //! 5. A master is asked. A freeze of all runs refuses the run, and so does the lack of an answer.
 //! 6. A freeze of automatic runs leaves out such a run.
 //!
+//! A patch plan is left out in shadow mode and in test mode, because its rollout would be refused.
+//!
 //! The first two rules also apply to functions that run no states, so [`super::run`] checks them
 //! before the engine exists. In shadow mode, that check is the stricter one.
 //!
@@ -18,9 +20,9 @@
 
 use super::controls::blackout_message;
 use crate::policy::shadow_message;
-use saltern_wire::MinionId;
 use saltern_wire::freeze::{Freeze, MinionFreezes, RunSource};
 use saltern_wire::state_run::freeze_refusal;
+use saltern_wire::{LEFT_OUT, MinionId};
 
 /// Everything on which the start of a run depends.
 pub(super) struct StartFacts<'a> {
@@ -33,6 +35,7 @@ pub(super) struct StartFacts<'a> {
     pub may_change_host: bool,
     /// Whether the masters would take a success as proof that the states have been applied.
     pub must_really_apply: bool,
+    pub is_patch_plan: bool,
     pub is_in_shadow_mode: bool,
     /// The functions that the blackout in the grains allows, or `None` if they set none.
     pub grains_blackout: Option<Vec<String>>,
@@ -56,7 +59,7 @@ pub(super) enum Decision {
     },
     /// The run starts as a dry run, because the minion is in test mode.
     StartInTestMode,
-    /// A freeze leaves the run out, with this note. The run has neither succeeded nor failed.
+    /// The run is left out, with this note. It has neither succeeded nor failed.
     LeaveOut(String),
     /// The run fails with this message.
     Refuse(Obstacle, String),
@@ -83,6 +86,7 @@ impl<'a> StartFacts<'a> {
             is_job: false,
             may_change_host: true,
             must_really_apply: false,
+            is_patch_plan: false,
             is_in_shadow_mode: false,
             grains_blackout: None,
             pillar_blackout: None,
@@ -94,6 +98,10 @@ impl<'a> StartFacts<'a> {
 
 /// Decides whether the run that `facts` describe may start.
 pub(super) fn decide(facts: &StartFacts<'_>) -> Decision {
+    if facts.is_patch_plan && (facts.is_in_shadow_mode || facts.test_mode.is_some()) {
+        let mode = if facts.is_in_shadow_mode { "shadow" } else { "test" };
+        return Decision::LeaveOut(format!("{LEFT_OUT}a minion in {mode} mode cannot be patched"));
+    }
     if facts.is_in_shadow_mode && facts.may_change_host {
         return Decision::Refuse(Obstacle::ShadowMode, shadow_message(facts.function));
     }

@@ -335,6 +335,7 @@ impl Rendering<'_> {
 
         if matches!(verb, "apply" | "highstate" | "test" | "plan" | "apply_plan" | "deploy")
             && !is_modified
+            && self.options.patch.is_none()
             && has_own_environments
             && !self.mode.mock
         {

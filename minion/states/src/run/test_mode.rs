@@ -9,13 +9,18 @@
 use super::engine::RunContext;
 use saltern_sls::data::from_json;
 use saltern_sls::pillar::test_mode_in;
+use saltern_wire::Value;
 use saltern_wire::pillar::PillarControls;
 
 impl RunContext {
     /// Returns the name of the place that puts the minion into test mode, or `None` if the minion
-    /// is not in test mode.
-    pub(super) fn test_mode_source(&self, controls: &PillarControls) -> Option<&'static str> {
-        if from_json(&self.option("test"), false).is_true() {
+    /// is not in test mode. `configured` is the option `test` from before the run has set it.
+    pub(super) fn test_mode_source(
+        &self,
+        configured: &Value,
+        controls: &PillarControls,
+    ) -> Option<&'static str> {
+        if from_json(configured, false).is_true() {
             return Some("configuration");
         }
 

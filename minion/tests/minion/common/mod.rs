@@ -30,6 +30,7 @@ use saltern_wire::limits::{RETURN_PART_OVERHEAD_BYTES, RETURN_WINDOW_BYTES};
 use saltern_wire::master::{Certificate, Endpoints, MasterList, MasterRecord, MasterState};
 use saltern_wire::mine::{MineEntry, MineStamp};
 use saltern_wire::minion_event::NumberedEvent;
+use saltern_wire::packages::PackageVerdict;
 use saltern_wire::pillar::PillarPart;
 use saltern_wire::run_report::RunVerdict;
 use saltern_wire::session::{
@@ -303,6 +304,7 @@ impl FakeCluster {
         config.masters = masters.iter().map(|id| self.wiring.addresses(*id).0).collect();
         config.ca_fingerprint = Some(self.ca.public_key().fingerprint());
         config.data_dir = dir.into();
+        config.package_inventory = false;
         config
     }
 
@@ -688,6 +690,11 @@ fn handle_call(context: &MasterContext, call: Call) -> Result<CallResponse, Call
         }
         Call::Facts(facts) => state.facts = Some(facts),
         Call::TemplateAnswers(_) => state.answer_reports += 1,
+        Call::Packages(call) => {
+            state.package_calls.push(*call);
+            let verdict = PackageVerdict { is_stored: true, ..PackageVerdict::default() };
+            return Ok(CallResponse::Packages(verdict));
+        }
         Call::LastGood(_) => return Err(CallError::Invalid("this master has no files".into())),
         Call::Return(parts) => {
             // Collect the parts of each return, and store a complete one unless it is a duplicate.
@@ -790,7 +797,7 @@ fn handle_call(context: &MasterContext, call: Call) -> Result<CallResponse, Call
             return Ok(CallResponse::Statistics(StatisticsVerdict::Done));
         }
         Call::Freeze { .. } => return Ok(CallResponse::Freezes(Default::default())),
-        Call::Files(_) | Call::Pillar(_) | Call::Plan(_) | Call::Startup(..) => {
+        Call::Files(_) | Call::Pillar(_) | Call::Plan(_) | Call::Patch(_) | Call::Startup(..) => {
             return Err(CallError::Invalid("this master has no files".into()));
         }
         Call::MineGet { function, .. } => {

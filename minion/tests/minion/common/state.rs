@@ -38,6 +38,8 @@ pub struct FakeClusterState {
     pub facts: Option<Map>,
     /// The number of times that the minion has reported its answers to templates.
     pub answer_reports: u32,
+    /// The calls about the minion's packages. The masters claim to have stored each report.
+    pub package_calls: Vec<saltern_wire::packages::PackageCall>,
     /// The number of times that the minion has asked to delete its key. The masters keep the key.
     pub key_deletions: u32,
     /// The error with which the masters fail a deletion of the key, if set.
@@ -114,6 +116,7 @@ impl Default for FakeClusterState {
             controls: Ok(PillarControls::default()),
             control_requests: 0,
             answer_reports: 0,
+            package_calls: Vec::new(),
             key_deletions: 0,
             key_deletion_error: None,
             failed_key_deletions: BTreeSet::new(),

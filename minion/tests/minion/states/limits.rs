@@ -223,6 +223,7 @@ fn what_a_package_provider_lacks_fails_the_state() {
     for (grains, state, refusal) in [
         ("os_family: RedHat, osmajorrelease: 7", "pkg.installed", "package management without dnf"),
         ("os_family: Debian", "pkg.group_installed", "pkg.group_installed on os_family 'Debian'"),
+        ("os_family: Arch", "pkg.patched", "pkg.patched on os_family 'Arch'"),
         ("os_family: Debian", "{pkg.latest: [{cwd: /a}]}", "the argument 'cwd' of pkg.latest"),
         ("os_family: Suse", "{pkg.removed: [{root: /a}]}", "the argument 'root' of pkg.removed"),
         ("os_family: Suse", "{pkg.removed: [{pkgs: ['pattern:a']}]}", "resource 'pattern:a'"),

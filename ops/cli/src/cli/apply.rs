@@ -13,6 +13,7 @@
 use super::duration::parse as parse_duration;
 use super::guard::GuardOptions;
 use super::ids::{JobRef, PlanRef};
+use super::patch::PatchOptions;
 use super::plan::{self, RevisionOptions, StateOptions};
 use super::rollout::{self, RolloutOptions};
 use super::{CliError, EXIT_MISSING, Session, run};
@@ -44,6 +45,7 @@ Examples:
   saltern apply 20261123000630290107 --batch 10% --failhard
   saltern apply 'web-*' --waves 1,10%,100% --budget 2 --soak 10m
   saltern apply 'web-*' firewall --confirm-within 60s --undo-on-failure
+  saltern apply 'web-*' --patch security --reboot if-needed --waves
   saltern apply 'laptop-*' base,vpn --queue 7d
 
 Exit codes:
@@ -84,6 +86,8 @@ pub struct ApplyArguments {
     #[command(flatten)]
     revisions: RevisionOptions,
     #[command(flatten)]
+    patch: PatchOptions,
+    #[command(flatten)]
     rollout: RolloutOptions,
 }
 
@@ -93,6 +97,9 @@ pub struct ApplyArguments {
 /// cannot be written.
 pub async fn run(arguments: ApplyArguments, session: &mut Session) -> Result<u8, CliError> {
     // A mistake in the options must not wait for the end of a plan.
+    if arguments.patch.is_wanted() && !arguments.rollout.is_wanted() {
+        return Err(CliError::Usage("only a rollout can install updates; add --waves".into()));
+    }
     if arguments.rollout.is_wanted() {
         let any_plan = PlanId { jid: JobId::mint(LogicalTime::ZERO, 0), within: None };
         arguments
@@ -159,6 +166,9 @@ impl ApplyArguments {
         };
         if self.states.names_environment() || self.revisions != RevisionOptions::default() {
             return refuse("whose environment and revisions cannot be changed");
+        }
+        if self.patch.is_wanted() {
+            return refuse("whose updates cannot be changed");
         }
         if self.rollout.is_wanted() && self.states.has_timeout() {
             let message = "--timeout has no effect on the rollout of an existing plan; remove it, \
@@ -228,6 +238,7 @@ async fn make_plan(
     let is_rollout = arguments.rollout.is_wanted();
     let leftovers = false;
     let mut request = revisions.plan_request(target, states.words(words), leftovers, is_rollout);
+    request.raw_arguments.extend(arguments.patch.words());
     if !is_rollout {
         request.raw_arguments.extend(states.time_limit_argument());
     }

@@ -16,7 +16,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 4] = [
         "Change and automate",
         &["rollout", "orchestration", "automation", "event", "runner", "pillar", "secret"],
     ),
-    ("Add and watch hosts", &["key", "stats", "ssh", "machine", "migrate"]),
+    ("Add and watch hosts", &["key", "stats", "package", "ssh", "machine", "migrate"]),
     (
         "Operate and secure",
         &[
@@ -26,10 +26,9 @@ pub(super) const GROUPS: [(&str, &[&str]); 4] = [
     ),
 ];
 
-/// The last lines of the help. They name the commands that are under no heading.
-pub(super) const CLOSING: &str = "\
-`saltern COMMAND --help` shows options and examples. `saltern demo` starts a cluster to try them on.
-`saltern generate` writes shell completions, manual pages and JSON Schemas.";
+/// The last line of the help. It names the commands that are under no heading.
+pub(super) const CLOSING: &str = "`saltern demo` starts a cluster to try. `saltern generate` \
+                                  writes completions, manuals and schemas.";
 
 /// The width of the column of names, which fits the longest one.
 const NAME_WIDTH: usize = 15;
@@ -41,7 +40,7 @@ pub(super) fn template() -> String {
     let header = styles.get_header();
     let literal = styles.get_literal();
 
-    let mut text = "{about}\n{usage-heading} {usage}\n".to_owned();
+    let mut text = "{about}\n{usage-heading} {usage} [--help]\n".to_owned();
     for (heading, names) in GROUPS {
         text += &format!("\n{header}{heading}:{header:#}\n");
         for command in names.iter().filter_map(|name| commands.find_subcommand(name)) {

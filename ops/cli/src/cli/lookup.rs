@@ -6,6 +6,7 @@
 
 use super::tally::Tally;
 use super::{CliError, EXIT_MISSING, Session};
+use crate::output::Format;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use saltern_api_types::endpoints::{Call, Download, Endpoint, ListJobs, ListKeys, ShowJob};
 use saltern_api_types::operations::OperationKey;
@@ -46,6 +47,25 @@ impl PageOptions {
     /// Returns the value of `--limit`.
     pub fn limit(self) -> usize {
         self.limit.into()
+    }
+}
+
+/// The option `--csv` of a list.
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub struct CsvOption {
+    /// Print comma-separated values for a spreadsheet
+    #[arg(long)]
+    csv: bool,
+}
+
+impl CsvOption {
+    /// Returns whether `--csv` was given. Fails with `Usage` if another format was chosen too.
+    pub fn is_set(self, session: &Session) -> Result<bool, CliError> {
+        if self.csv && session.screen.format() != Format::Text {
+            let message = "--csv is an output format of its own; remove either it or --output";
+            return Err(CliError::Usage(message.into()));
+        }
+        Ok(self.csv)
     }
 }
 

@@ -51,6 +51,8 @@ pub(crate) mod migration;
 mod mine;
 mod minion;
 pub(crate) mod orchestration;
+mod package;
+mod patch;
 mod pillar;
 mod plan;
 mod preview;
@@ -270,6 +272,12 @@ enum ApiCommand {
     /// The id of a minion shows that host, even if it is offline. Any other target shows the
     /// average and the maximum across the hosts that match. Times are in UTC.
     Stats(stats::StatsArguments),
+    /// Find out which hosts have a package, and which need updates or a reboot
+    ///
+    /// The masters answer from the reports that they have stored, so minions that are offline are
+    /// included. To install updates, use `saltern apply --patch`.
+    #[command(subcommand)]
+    Package(package::PackageCommand),
     /// Create and destroy cloud instances, virtual machines and containers
     #[command(subcommand)]
     Machine(machine::MachineCommand),
@@ -542,6 +550,7 @@ impl ApiCommand {
             Self::Secret(command) => secret::run(command, session).await,
             Self::Key(command) => key::run(command, session).await,
             Self::Stats(arguments) => stats::run(arguments, session).await,
+            Self::Package(command) => package::run(command, session).await,
             Self::Machine(command) => machine::run(command, session).await,
             Self::Cluster(command) => cluster::run(command, session).await,
             Self::Config(command) => config::run(command, session).await,

@@ -6,6 +6,7 @@
 
 use super::follow::{FollowEvent, JobFollower, TimeoutOption};
 use super::ids::PlanRef;
+use super::patch::PatchOptions;
 use super::preview::{self, BranchOptions};
 use super::tally::{Tally, TallyUpdate};
 use super::target::TargetOptions;
@@ -29,8 +30,17 @@ use std::time::Duration;
 const ROLLOUT_HINT_MINIONS_MIN: usize = 4;
 
 /// The options that only a plan on the minions can obey.
-pub(super) const ASKS_MINIONS: [&str; 8] =
-    ["words", "drift", "leftovers", "at", "current", "staged", "time_limit", "timeout"];
+pub(super) const ASKS_MINIONS: [&str; 9] = [
+    "words",
+    "drift",
+    "leftovers",
+    "at",
+    "current",
+    "staged",
+    "time_limit",
+    "timeout",
+    "PatchOptions",
+];
 
 /// The arguments of `saltern plan`.
 #[derive(Debug, clap::Args)]
@@ -44,6 +54,7 @@ Examples:
   saltern plan 'web-*' nginx --env dev
   saltern plan '*' --at 3f2a9c
   saltern plan --drift '*'
+  saltern plan 'web-*' --patch security --reboot if-needed
   saltern plan --branch HEAD --states-dir salt --pillar-dir pillar --markdown
   saltern plan --show last
 
@@ -64,11 +75,11 @@ pub struct PlanArguments {
     words: Vec<String>,
     /// Show only drift, which is what has changed on the minions since their states were last
     /// applied. Exit with 1 if there is any, or if a state is owed or there are leftovers
-    #[arg(long, conflicts_with_all = ["at", "staged"])]
+    #[arg(long, conflicts_with_all = ["at", "staged", "PatchOptions"])]
     drift: bool,
     /// Also list the files, packages and services that an earlier run managed and that the
     /// highstate no longer mentions. Nothing removes them
-    #[arg(long)]
+    #[arg(long, conflicts_with = "PatchOptions")]
     leftovers: bool,
     /// Show an earlier plan again: its id, the last six or more digits of its id, or `last`
     #[arg(long, value_name = "PLAN", conflicts_with_all = ASKS_MINIONS)]
@@ -78,6 +89,8 @@ pub struct PlanArguments {
     states: StateOptions,
     #[command(flatten)]
     revisions: RevisionOptions,
+    #[command(flatten)]
+    patch: PatchOptions,
     #[command(flatten)]
     branch: Option<BranchOptions>,
 }
@@ -207,7 +220,8 @@ pub async fn run(arguments: PlanArguments, session: &mut Session) -> Result<u8, 
 
     // Drift is a difference from the current revisions, whatever is staged.
     let prefers_staged = !drift;
-    let request = arguments.revisions.plan_request(target, words, *leftovers, prefers_staged);
+    let mut request = arguments.revisions.plan_request(target, words, *leftovers, prefers_staged);
+    request.raw_arguments.extend(arguments.patch.words());
     let mut report = match run_job(&request, states.timeout(), session).await? {
         ControlFlow::Continue(report) => report,
         ControlFlow::Break(code) => return Ok(code),
@@ -296,7 +310,10 @@ fn show_plan(report: &JobChanges, session: &mut Session) -> Result<u8, CliError>
     };
     let allows_waves =
         !report.is_undo() && report.faulty.is_empty() && report.unsupported_checks.is_empty();
-    if allows_waves && report.changed_minions().len() >= ROLLOUT_HINT_MINIONS_MIN {
+    if allows_waves
+        && !report.is_patch
+        && report.changed_minions().len() >= ROLLOUT_HINT_MINIONS_MIN
+    {
         let hint = format!("To apply this plan in waves, run: saltern apply {plan} --waves");
         session.screen.note(&hint)?;
     }

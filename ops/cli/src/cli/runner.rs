@@ -119,8 +119,8 @@ pub async fn call(
             response.value = jid.to_string().into();
             response.running = false;
         } else if response.running {
-            let has_states = matches!(work, Some(Work::Orchestrate(form)) if form != Form::Execute);
-            let ending = if has_states {
+            let has_steps = matches!(work, Some(Work::Orchestrate(form)) if form != Form::Execute);
+            let ending = if has_steps {
                 orchestration::wait_for_result(jid, waiting == Waiting::Quietly, session).await?
             } else {
                 let ending = tokio::select! {

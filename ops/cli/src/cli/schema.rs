@@ -11,6 +11,10 @@ use saltern_api_types::changes::JobChanges;
 use saltern_api_types::files::{EnvironmentView, FileChange, FileView, PushResult};
 use saltern_api_types::member::SecretsView;
 use saltern_api_types::orchestration::OrchestrationPage;
+use saltern_api_types::packages::{
+    MinionPackages, MinionPatchStatus, PackageGroup, PackageHistoryPage, PackageSearchPage,
+    PackageView, PatchStatusPage,
+};
 use saltern_api_types::reactor::{AutomationChanges, AutomationView, EventReport};
 use saltern_api_types::revisions::{MinionRevisions, RevisionSummary};
 use saltern_api_types::statistics::{Graph, GroupStatistics, HostStatistics, RankedHost, Ranking};
@@ -27,6 +31,7 @@ use saltern_model::automation::reaction::ReactionRecord;
 use saltern_model::cloud::{Machine, MachineList, ProviderStatus};
 use saltern_model::enrolment::Enrolment;
 use saltern_model::event::Event;
+use saltern_model::packages::PackageChange;
 use saltern_model::rollout::{RolloutPreview, RolloutSummary, RolloutView};
 use saltern_model::settings::Settings;
 use saltern_wire::Map;
@@ -114,6 +119,10 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("minion-show", single::<MinionView>()),
         ("orchestration-list", with_lines::<OrchestrationPage, OrchestrationSummary>()),
         ("orchestration-show", single::<OrchestrationView>()),
+        ("package-history", with_lines::<PackageHistoryPage, PackageChange>()),
+        ("package-list", with_lines::<MinionPackages, PackageView>()),
+        ("package-search", with_lines::<PackageSearchPage, PackageGroup>()),
+        ("package-status", with_lines::<PatchStatusPage, MinionPatchStatus>()),
         ("pillar-explain", single::<saltern_api_types::pillar::PillarView>()),
         ("plan", single::<JobChanges>()),
         ("plan-branch", single::<saltern_api_types::branch::PreviewReport>()),

@@ -40,6 +40,7 @@ pub(super) fn is_watchable(command: &Command) -> bool {
         ApiCommand::Status(_)
         | ApiCommand::Pillar(_)
         | ApiCommand::Stats(_)
+        | ApiCommand::Package(_)
         | ApiCommand::Audit(_) => true,
         ApiCommand::Run(_)
         | ApiCommand::Plan(_)

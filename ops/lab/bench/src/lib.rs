@@ -11,7 +11,7 @@
 //!   automation ── `ops/bench automation`: the reactor, schedules, orchestrations and more
 //!   ssh    ── `ops/bench ssh`: a host without an agent
 //!   api    ── `ops/bench api`: requests through salt-api
-//!   outside ── `ops/bench highstate`, `writes`, `history` and `preview`: as users see a cluster
+//!   outside ── `ops/bench highstate`, `writes`, `history` and others: as users see a cluster
 //! ```
 //!
 //! Every figure is measured in the current run and printed with the machine's load average. The
@@ -86,6 +86,8 @@ pub enum Benchmark {
     History(outside::history::Arguments),
     /// The preview of a one-line change for 10,000 hosts
     Preview(outside::preview::Arguments),
+    /// Searches in the packages of 6,000 hosts, and what a day without changes writes
+    Packages(outside::packages::Arguments),
 }
 
 /// The output format of measurements.
@@ -119,6 +121,7 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         Some(Benchmark::Writes(arguments)) => return outside::writes::run(arguments).await,
         Some(Benchmark::History(arguments)) => return outside::history::run(arguments).await,
         Some(Benchmark::Preview(arguments)) => return outside::preview::run(arguments).await,
+        Some(Benchmark::Packages(arguments)) => return outside::packages::run(arguments).await,
         None => {}
     }
 

@@ -97,7 +97,7 @@ impl Role {
             ("slsutil", "string") | ("state", "tem") => Self::Template,
             ("slsutil", "default_renderer") => Self::Program,
             (_, "env" | "env_vars") if !["salt", "state"].contains(&module) => Self::Environment,
-            ("salt" | "state" | "cloud", "pillar") => Self::Pillar,
+            ("salt" | "state" | "cloud" | "rollout", "pillar") => Self::Pillar,
             _ => Self::Data,
         }
     }
@@ -117,7 +117,7 @@ impl Call {
     /// Returns whether the call can lead to another call, a state run or an orchestration.
     fn passes_variables_on(&self) -> bool {
         let module = self.function.split('.').next().unwrap_or_default();
-        ["state", "salt", "cloud"].contains(&module) || self.wrapper().is_some()
+        ["state", "salt", "cloud", "rollout"].contains(&module) || self.wrapper().is_some()
     }
 
     /// Returns how the function passes its arguments on to another, or `None` if it does not.

@@ -113,7 +113,7 @@ fn only_these_functions_are_strictly_read_only_without_being_pure() {
         system.get_system_date_time system.get_system_time test.conf_test test.provider
         test.rand_str test.random_hash timezone.get_hwclock timezone.get_offset timezone.get_zone
         timezone.get_zonecode timezone.zone_compare user.getent user.info user.list_groups
-        user.list_users user.primary_group
+        user.list_users user.primary_group pkg.reboot_reasons
     ";
     assert_eq!(added_by(Flag::StrictlyReadOnly, Flag::Pure), names(expected));
 }
@@ -127,7 +127,7 @@ fn only_these_functions_are_read_only_but_not_strictly() {
         git.diff git.is_worktree git.list_branches git.list_tags git.ls_remote git.merge_base
         git.merge_tree git.remote_get git.remotes git.rev_parse git.revision git.status git.version
         pip.freeze pip.is_installed pip.list pip.list_upgrades pip.version pkg.available_version
-        pkg.latest_version pkg.list_repo_pkgs pkg.list_upgrades pkg.upgrade_available
+        pkg.latest_version pkg.list_repo_pkgs pkg.list_upgrades pkg.upgrade_available pkg.inventory
         ssh.check_key_file ssh.recv_known_host_entries beacons.list_available
         apache.modules lxc.exists lxc.info lxc.list lxc.state npm.list
         virt.get_xml virt.list_active_vms virt.list_domains virt.node_info virt.vm_info

@@ -385,6 +385,57 @@ const EXECUTE: &[Parameter] = &[
     value("full_return").or("False"),
 ];
 
+/// Lists the parameters of a runner that starts a rollout: its own, and then the options of
+/// `saltern apply --waves`. An option that is `None` has the same default as in that command.
+macro_rules! with_rollout_options {
+    ($($own:expr),* $(,)?) => {
+        &[
+            $($own,)*
+            value("waves").or("None"),
+            text("budget").or("None"),
+            text("batch").or("None"),
+            text("healthy_for").or("None"),
+            text("soak").or("None"),
+            text("offline_limit").or("None"),
+            text("time_limit").or("None"),
+            text("confirm_within").or("None"),
+            value("undo_on_failure").or("False"),
+            text("check").or("None"),
+            value("approve").or("False"),
+            text("window").or("None"),
+            value("dry_run").or("False"),
+            text("plan_timeout").or("15m"),
+        ]
+    };
+}
+
+const PATCH_ROLLOUT: &[Parameter] = with_rollout_options![
+    text("tgt"),
+    TGT_TYPE,
+    value("security").or("False"),
+    value("all").or("False"),
+    value("packages").or("None"),
+    text("reboot").or("never"),
+];
+const STATE_ROLLOUT: &[Parameter] = with_rollout_options![
+    text("tgt"),
+    value("mods").or("None"),
+    TGT_TYPE,
+    value("exclude").or("None"),
+    text("saltenv").or("None"),
+    text("pillarenv").or("None"),
+    value("pillar").or("None"),
+    value("failhard").or("None"),
+    text("back_to").or("None"),
+    value("no_rollback").or("False"),
+];
+
+/// The runner that plans package updates, and rolls them out.
+pub const PATCH_RUN: &str = "patch.run";
+
+/// The runner that plans states, and rolls them out.
+pub const ROLLOUT_RUN: &str = "rollout.run";
+
 /// The runner that calls an execution function. It is not built in, because Python runs it unless
 /// the cluster has an orchestration minion.
 pub const SALT_CMD: &str = "salt.cmd";
@@ -642,6 +693,13 @@ const ROWS: &[Runner] = &[
         "make minions publish their mine values now",
     ),
     read("minions.connected", Read::Up, &[], UP),
+    row(
+        PATCH_RUN,
+        Work::Orchestrate(Form::Rollout),
+        PATCH_ROLLOUT,
+        "plan package updates, and install them in waves",
+    )
+    .with_positional(1),
     clear("pillar.clear_pillar_cache", Cache::Pillars, &[MINION.ignored(), KWARGS], NO_CACHE)
         .with_positional(1),
     row(
@@ -693,6 +751,13 @@ const ROWS: &[Runner] = &[
         &[SALTENV.ignored(), value("test").or("None").ignored()],
         "list the reactor's tags with their files",
     ),
+    row(
+        ROLLOUT_RUN,
+        Work::Orchestrate(Form::Rollout),
+        STATE_ROLLOUT,
+        "plan states, and apply them in waves",
+    )
+    .with_positional(2),
     job("salt.execute", EXECUTE, "run a function on minions, and return its value by minion")
         .with_positional(8),
     row("saltutil.sync_all", Work::ListModules, SYNC, "list the tree's modules of all kinds"),
@@ -1029,6 +1094,11 @@ impl Runner {
 pub fn opens_job(function: &str) -> bool {
     function == SALT_CMD
         || Runner::find(function).is_some_and(|each| each.work == Work::Orchestrate(Form::Execute))
+}
+
+/// Returns whether the runner `function` makes a plan and rolls it out. This reads no row.
+pub fn starts_rollout(function: &str) -> bool {
+    matches!(function, PATCH_RUN | ROLLOUT_RUN)
 }
 
 /// Returns the implementation of `call`.

@@ -68,4 +68,13 @@ pub enum Form {
     High,
     /// Without states. The runner opens one job, and the job's returns are the result.
     Execute,
+    /// Without states. The runner makes a plan and rolls it out (ADR 151).
+    Rollout,
+}
+
+impl Form {
+    /// Returns whether the orchestration's result consists of the results of states.
+    pub fn has_states(self) -> bool {
+        matches!(self, Self::Sls | Self::Single | Self::High)
+    }
 }

@@ -106,7 +106,12 @@ fn check_windows(definitions: &[Definition]) -> Result<(), DefinitionError> {
     let windows: BTreeSet<&AutomationId> = windows.map(|each| &each.id).collect();
 
     for definition in definitions {
-        if let Some(name) = definition.window().filter(|name| !windows.contains(name)) {
+        let mut named = Vec::from_iter(definition.window().cloned());
+        if let DefinitionKind::Schedule(schedule) = &definition.kind {
+            named.extend(schedule.rollout_window());
+        }
+
+        if let Some(name) = named.iter().find(|name| !windows.contains(name)) {
             let problem = format!(
                 "it names the window {:?}, which is not defined; add it under the key windows",
                 format!("{name:.255}")

@@ -82,6 +82,8 @@ pub enum SkipReason {
     WindowClosed,
     /// The minion, token or webhook behind the event had used up its quota of stored bytes.
     OverQuota,
+    /// An earlier rollout of a schedule was still open, or had stopped and was not unfrozen.
+    UnfinishedRollout,
 }
 
 /// The stored record of what one rule did about one event.

@@ -15,14 +15,14 @@ use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::function::Invocation;
 use saltern_wire::reaction::Request;
 use saltern_wire::returner::parse_names;
-use saltern_wire::runner::catalog::classify;
+use saltern_wire::runner::catalog::{classify, starts_rollout};
 use saltern_wire::runner::{Client, RunnerCall};
 use saltern_wire::schedule::Timing;
 use saltern_wire::sensitive::{SealingKeys, SensitiveError};
 use saltern_wire::submission::SubmitJobRequest;
 use saltern_wire::target::{Budget, Target, TargetKind};
 use saltern_wire::value::check_depth;
-use saltern_wire::{Map, Value};
+use saltern_wire::{JobId, Map, Value};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -87,6 +87,9 @@ pub struct Occurrences {
     /// The operator who asked for the run, if it was outside of the schedule's times.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requested_by: Option<String>,
+    /// The unfinished rollout because of which the occurrence was skipped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unfinished_rollout: Option<JobId>,
 }
 
 fn is_zero<T: Default + PartialEq>(count: &T) -> bool {
@@ -115,6 +118,13 @@ impl Schedule {
             Request::Job(job) => Some(&job.target),
             Request::Runner(_) => None,
         }
+    }
+
+    /// Returns the maintenance window of the rollouts that the schedule starts, if it names one.
+    pub(super) fn rollout_window(&self) -> Option<AutomationId> {
+        let Request::Runner(call) = &self.request else { return None };
+        let name = call.keywords.get("window").filter(|_| starts_rollout(&call.function))?;
+        Some(AutomationId(name.as_str()?.into()))
     }
 
     /// Returns the positional and the keyword arguments of the schedule's job or runner call.
@@ -245,6 +255,10 @@ fn take_request(entry: &mut Map) -> Result<Request, String> {
         let call = RunnerCall { client: Client::Runner, function, arguments, keywords };
         classify(&call).map_err(|error| format!("{RUNNER_HINT}{error}"))?;
         return Ok(Request::Runner(call));
+    }
+
+    if starts_rollout(&function) {
+        return Err(format!("{function} is a runner; move `tgt` and its options into `kwargs`"));
     }
 
     let size = entry.shift_remove("batch").map(|size| {

@@ -61,6 +61,11 @@ pub enum RolloutRefusal {
     Soaking { left_ms: u64 },
     #[error("a step does not fit the stage of rollout {rollout}; this is a bug")]
     UnexpectedStep { rollout: JobId },
+    #[error(
+        "{starter} cannot apply a staged revision, because no operator would review it; roll it \
+         out yourself with `saltern apply --waves`"
+    )]
+    StagedForAutomation { starter: String },
 }
 
 impl RolloutRefusal {
@@ -68,6 +73,7 @@ impl RolloutRefusal {
         match self {
             Self::InvalidOptions { .. }
             | Self::MalformedWaves { .. }
+            | Self::StagedForAutomation { .. }
             | Self::UnexpectedStep { .. } => RefusalKind::Invalid,
             Self::NotFound { .. } => RefusalKind::NotFound,
             Self::NotEnded { .. }

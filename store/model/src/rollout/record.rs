@@ -18,6 +18,7 @@ use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::function::Invocation;
 use saltern_wire::health_check::HEALTH_KEYWORD;
+use saltern_wire::id::AutomationId;
 use saltern_wire::job::{Job, Progress, bitmap};
 use saltern_wire::plan::{APPLY_PLAN, KEY_CHANGED_SINCE_PLAN, PLAN};
 use saltern_wire::sensitive::Sensitive;
@@ -72,6 +73,10 @@ pub struct RolloutSpec {
     /// The ordinals of the stock minions and attached hosts, if the rollout is guarded.
     #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty", with = "bitmap")]
     pub unguarded: RoaringBitmap,
+    /// The ordinals of the minions that have said in their patch plan that they run a master. They
+    /// are in no wave if the cluster has too few voters to lose one.
+    #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty", with = "bitmap")]
+    pub master_hosts: RoaringBitmap,
     /// What the proposing master's catalog says about the plan and the rollout's jobs.
     #[serde(default, skip_serializing_if = "RolloutExcerpt::is_empty")]
     pub excerpt: RolloutExcerpt,
@@ -160,6 +165,16 @@ pub fn removed_notice(minions: &[MinionId]) -> Option<String> {
     })
 }
 
+/// Returns the notice about `minions`, which run masters and are left out of a patch rollout.
+pub fn left_out_masters_notice(minions: &[MinionId]) -> String {
+    format!(
+        "a cluster with fewer than three voters cannot lose one, so the rollout leaves out the \
+         hosts that run masters: {}; add masters, or accept an outage and patch each host with \
+         `saltern run HOST state.single pkg.patched updates`",
+        crate::freeze::name_some(minions)
+    )
+}
+
 /// The parts of the catalog from which the state machine checks the permissions for a rollout.
 /// [`RolloutSpec::with_excerpt`] looks them up.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -235,8 +250,12 @@ pub enum Stage {
 pub struct Rollout {
     /// The plan and the options.
     pub spec: RolloutSpec,
-    /// The operator under whose permissions the rollout acts.
+    /// The operator under whose permissions the rollout acts. For a rule or a schedule, this is a
+    /// viewer with its name, who can promote nothing.
     pub actor: Actor,
+    /// The rule or schedule under whose permissions the rollout acts, if one has started it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub automation: Option<AutomationId>,
     /// The cluster time at which the rollout was started.
     pub started: LogicalTime,
     /// The waves. There is at least one.
@@ -272,8 +291,8 @@ pub struct Rollout {
     pub unchecked: RoaringBitmap,
     /// The operator who has paused the rollout.
     pub paused_by: Option<String>,
-    /// Whether the pause comes from the freeze of an environment. Such a pause ends when the
-    /// rollout stops, so that it can roll back.
+    /// Whether the pause comes from the freeze of an environment, or from an orchestration. Such a
+    /// pause ends when the rollout stops, so that it can roll back.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_paused_by_freeze: bool,
     /// The result of promoting the plan's staged revisions, if the rollout has succeeded with any.
@@ -302,6 +321,12 @@ pub enum RolloutAction {
     Fail(String),
     /// Counts these minions as failed, because they have run the current job beyond the time limit.
     TimeOut(#[serde(with = "bitmap")] RoaringBitmap),
+    /// Gives the next master host its turn, because the cluster can lose a voter now.
+    AdmitMasterHost,
+    /// Takes back the turn that a master host has not taken, because the cluster no longer can.
+    WithdrawMasterHost,
+    /// Skips the next master host, which has waited too long for another one.
+    SkipMasterHost,
 }
 
 fn is_zero(number: &usize) -> bool {
@@ -388,6 +413,16 @@ impl RolloutSpec {
 
         keywords.insert(HEALTH_KEYWORD.into(), seconds.into());
         Invocation { function: function.into(), arguments, keywords }
+    }
+
+    /// Returns whether the plan is a patch run.
+    pub fn is_patch(&self) -> bool {
+        saltern_wire::patch::is_patch(PLAN, &self.keywords)
+    }
+
+    /// Returns whether the plan is a patch run that may reboot its hosts.
+    pub fn may_reboot(&self) -> bool {
+        saltern_wire::patch::may_reboot(&self.keywords)
     }
 
     /// Returns the number of minions that may be unfinished at the same time.
@@ -494,6 +529,7 @@ impl Rollout {
         Self {
             spec,
             actor,
+            automation: None,
             started: now,
             waves,
             wave: 0,
@@ -522,8 +558,8 @@ impl Rollout {
         self.since = now;
     }
 
-    /// Returns the minions that are in no wave, because they did not return for the plan or have
-    /// lost their key since.
+    /// Returns the minions that are in no wave, because they did not return for the plan, have
+    /// lost their key since, or run a master that the cluster cannot lose.
     pub fn unplanned(&self) -> RoaringBitmap {
         self.waves.iter().fold(self.spec.minions.clone(), |rest, wave| rest - &wave.minions)
     }
@@ -534,7 +570,8 @@ impl Rollout {
     }
 
     /// Moves `available` minions from the later waves into the current one, as many as it was
-    /// started with. A later wave that becomes empty is removed.
+    /// started with. Master hosts move only if no other minion can. A later wave that becomes empty
+    /// is removed.
     pub fn refill_wave(&mut self, available: &RoaringBitmap) {
         let planned = self.spec.minions.len() - self.unplanned().len();
         let sizes = self.spec.request.wave_sizes(planned).unwrap_or_default();
@@ -542,6 +579,10 @@ impl Rollout {
 
         let mut later = self.waves.split_off((self.wave + 1).min(self.waves.len()));
         let Some(current) = self.waves.last_mut() else { return };
+        let others = available - &self.spec.master_hosts;
+        let has_others = later.iter().any(|wave| !wave.minions.is_disjoint(&others));
+        let available = if has_others { &others } else { available };
+
         for wave in &mut later {
             let moved: RoaringBitmap = (&wave.minions & available).iter().take(wanted).collect();
             wanted -= cast::saturating::<usize>(moved.len());
@@ -549,6 +590,12 @@ impl Rollout {
             current.minions |= moved;
         }
         self.waves.extend(later.into_iter().filter(|wave| !wave.minions.is_empty()));
+    }
+
+    /// Returns whether a rule or a schedule has started the rollout, and it is not rolling back.
+    /// A freeze that keeps the change away must not stop the repair.
+    pub fn has_automatic_runs(&self) -> bool {
+        self.automation.is_some() && !self.is_rolling_back()
     }
 
     /// Returns the rollout's status.

@@ -97,7 +97,7 @@ pub struct RolloutView {
     pub back_to: Vec<RollbackTarget>,
     /// The waves, in order.
     pub waves: Vec<WaveView>,
-    /// The plan's targets that did not return for it. They are frozen, but are in no wave.
+    /// The plan's targets that have no usable plan. They are frozen, but are in no wave.
     pub unplanned: Vec<MinionId>,
     /// Conditions that the operator should know about.
     pub notices: Vec<String>,
@@ -121,7 +121,7 @@ pub struct RolloutPreview {
     pub undo_on_failure: bool,
     /// The ids of the minions in each wave, sorted.
     pub waves: Vec<Vec<MinionId>>,
-    /// The plan's targets that did not return for it. They would be frozen, but in no wave.
+    /// The plan's targets that have no usable plan. They would be frozen, but in no wave.
     pub unplanned: Vec<MinionId>,
     /// The steps that the changed minions would take if the rollout failed, in order.
     #[serde(default)]
@@ -221,7 +221,7 @@ pub enum RolloutWait {
         /// The number of that wave.
         wave: u32,
     },
-    /// The maintenance window is closed.
+    /// The maintenance window is closed, or closes too soon for a patch run with reboots.
     Window {
         /// The name of the window.
         name: AutomationId,
@@ -251,6 +251,13 @@ pub enum RolloutWait {
     },
     /// The leader is requesting the URL of the check.
     Url,
+    /// The next host runs a master, and another such host has not finished its patch run.
+    MasterHost {
+        /// The job of the other host. It may belong to another rollout.
+        jid: JobId,
+    },
+    /// The next host runs a master, so the cluster must be able to lose a voter.
+    Voters,
 }
 
 /// The purpose of a job that a rollout opens.
@@ -481,6 +488,13 @@ impl fmt::Display for RolloutWait {
                 write!(out, "the end of the soak time at {}", until.to_the_second())
             }
             Self::Url => write!(out, "the check of its URL"),
+            Self::MasterHost { jid } => {
+                write!(out, "the host of another master to finish job {jid}")
+            }
+            Self::Voters => write!(
+                out,
+                "the cluster to be able to lose a voter, because the next host runs a master"
+            ),
         }
     }
 }

@@ -53,6 +53,7 @@ use roaring::RoaringBitmap;
 use saltern_model::access::{Actor, Denied, Grant, Role};
 use saltern_model::audit::AuditTarget;
 use saltern_model::automation::reaction::{ReactionRecord, SkipReason};
+use saltern_model::automation::workflow::Starter;
 use saltern_model::automation::{
     Automation, AutomationId, Counts, Definition, DefinitionKind, Pause, PauseReason,
     check_definitions,
@@ -106,7 +107,7 @@ pub(super) fn apply(
         AutomationCommand::RunSchedule(decision) => schedule::run(tx, decision, &actor.name)?,
         AutomationCommand::ResetSchedule(id) => schedule::reset(tx, id)?,
         AutomationCommand::StartRollout { spec, waves } => {
-            reply = rollout::start(tx, actor, spec, waves)?;
+            reply = rollout::start(tx, &Starter::Operator(actor), None, spec, waves)?;
         }
         AutomationCommand::ControlRollout { id, control } => {
             rollout::control(tx, &actor, *id, *control)?;
@@ -173,13 +174,7 @@ pub(super) fn describe(command: &AutomationCommand) -> (&'static str, AuditTarge
         }
         AutomationCommand::RunSchedule(run) => ("schedule.run", AuditTarget::name(&run.cause.rule)),
         AutomationCommand::ResetSchedule(id) => ("schedule.reset", AuditTarget::name(id)),
-        AutomationCommand::StartRollout { spec, .. } => {
-            let plan = spec.request.plan.to_string();
-            (
-                "rollout.start",
-                AuditTarget::Rollout { id: spec.id, plan, minions: spec.minions.len() },
-            )
-        }
+        AutomationCommand::StartRollout { spec, .. } => rollout::describe_start(spec),
         AutomationCommand::ControlRollout { id, control } => {
             rollout::describe_control(*id, *control)
         }

@@ -9,10 +9,10 @@
 //!   therefore finds it there, and never starts it again.
 //! - An orchestration sends `salt/run/JID/new` when it starts and `salt/run/JID/ret` when it ends,
 //!   once each, however it ends.
-//! - No orchestration outlives its parent.
+//! - No orchestration or rollout outlives its parent.
 
 use super::workflow::{self, CLUSTER_USER};
-use super::{history, runner};
+use super::{history, rollout, runner};
 use crate::command::Effect;
 use crate::error::StoreError;
 use crate::index::Index;
@@ -20,10 +20,11 @@ use crate::machine::{ApplyError, Transaction, batch, files, names, open_work};
 use crate::table::orchestration as table;
 use crate::table::overlay::Read;
 use saltern_model::access::{Actor, Grant};
+use saltern_model::audit::AuditOutcome;
 use saltern_model::automation::orchestration::{
     ALL_STATES, ControlRequest, DEPTH_MAX, Ending, Mark, OrchestrationChange, OrchestrationRecord,
     OrchestrationRequest, OrchestrationStart, OrchestrationStatus, OrchestrationSummary,
-    SealedPart, StateEntry, StateEvent, StepRecord, StepStatus, StepUpdate, Wait,
+    RolloutStart, SealedPart, StateEntry, StateEvent, StepRecord, StepStatus, StepUpdate, Wait,
 };
 use saltern_model::automation::reaction::ActionOutcome;
 use saltern_model::automation::runner::StartedRunner;
@@ -242,6 +243,9 @@ pub(super) fn step(
     for update in &change.steps {
         update_step(tx, workflow, &mut record, update)?;
     }
+    if let Some((start, update)) = change.rollout.as_ref().zip(change.steps.last()) {
+        start_rollout(tx, workflow, update, start)?;
+    }
     record.stamp = change.stamp;
     record.summary.blocked.clone_from(&change.blocked);
 
@@ -342,6 +346,27 @@ fn update_step(
     Ok(())
 }
 
+/// Starts the rollout of the step in `update`, or stores the refusal in that step.
+fn start_rollout(
+    tx: &mut Transaction<'_>,
+    workflow: &Workflow,
+    update: &StepUpdate,
+    RolloutStart { spec, waves }: &RolloutStart,
+) -> Result<(), StoreError> {
+    let started = match rollout::start(tx, &workflow.starter, Some(workflow.jid), spec, waves) {
+        Ok(_) => Ok(ActionOutcome::Started(spec.id)),
+        Err(ApplyError::Refused(refused)) => Err(refused),
+        Err(ApplyError::Store(error)) => return Err(error),
+    };
+    workflow::audit_for(tx, workflow, rollout::describe_start(spec), &AuditOutcome::of(&started))?;
+
+    if let ActionOutcome::Failed(reason) = history::outcome_of(started) {
+        let refused = StepRecord { refusals: vec![(spec.id, reason)], ..update.record.clone() };
+        table::put(&mut tx.overlay, workflow.jid, update.position, &refused);
+    }
+    Ok(())
+}
+
 /// Pauses or resumes an orchestration on behalf of the operator `by`, together with its batch jobs
 /// and its children. Repeating this changes nothing.
 pub(super) fn set_paused(
@@ -360,7 +385,11 @@ pub(super) fn set_paused(
         let mut active = workflow::open_jobs(tx.index, workflow);
         active.retain(|jid| tx.index.open.get(jid).is_some_and(|open| !open.status.paused));
         for child in children(tx, workflow) {
-            if load(tx, child.jid)?.summary.paused_by.is_none() {
+            let is_paused = match tx.index.automations.rollouts.get(&child.jid) {
+                Some(rollout) => rollout.paused_by.is_some(),
+                None => load(tx, child.jid)?.summary.paused_by.is_some(),
+            };
+            if !is_paused {
                 active.push(child.jid);
             }
         }
@@ -372,7 +401,10 @@ pub(super) fn set_paused(
 
     for jid in affected {
         if let Some(child) = workflow::find(tx.index, jid).cloned() {
-            set_paused(tx, &child, paused, by)?;
+            match child.kind {
+                WorkflowKind::Orchestration => set_paused(tx, &child, paused, by)?,
+                WorkflowKind::Rollout => rollout::set_paused_with_parent(tx, jid, paused, by)?,
+            }
         } else if let Err(ApplyError::Store(error)) = batch::set_paused(tx, jid, paused, by) {
             // A refusal only means that the job is no batch, or has ended.
             return Err(error);
@@ -532,7 +564,10 @@ pub(super) fn interrupt(
         }
     };
     for child in children(tx, workflow) {
-        interrupt(tx, &child, interruption)?;
+        match child.kind {
+            WorkflowKind::Orchestration => interrupt(tx, &child, interruption)?,
+            WorkflowKind::Rollout => rollout::interrupt(tx, child.jid, interruption)?,
+        }
     }
     workflow::kill_jobs(tx, workflow, by);
 
@@ -640,7 +675,7 @@ fn store(tx: &mut Transaction<'_>, record: &mut OrchestrationRecord) -> Result<(
     Ok(())
 }
 
-/// Returns the open orchestrations that are steps of `parent`.
+/// Returns the open orchestrations and rollouts that are steps of `parent`.
 fn children(tx: &Transaction<'_>, parent: &Workflow) -> Vec<Workflow> {
     workflow::all(tx.index).filter(|each| each.parent == Some(parent.jid)).cloned().collect()
 }

@@ -124,13 +124,7 @@ fn authorize(tx: &Transaction<'_>, starter: &Starter, job: Job) -> Result<(), Ap
 
     let grant = workflow::grant_of(tx.index, tx.time, starter)?;
     let allowed = access::may_open_job(&tx.overlay, tx.index, &grant, &starter.subject(), job)?;
-    allowed.map_err(|denied| match starter {
-        Starter::Operator(_) => CommandError::Denied(denied).into(),
-        Starter::Automation(cause) => {
-            let denied = Box::new(denied);
-            AutomationRefusal::StepDenied { denied, starter: cause.subject() }.into()
-        }
-    })
+    allowed.map_err(|denied| workflow::denial(starter, denied).into())
 }
 
 fn malformed(id: &AutomationId) -> CommandError {

@@ -567,11 +567,7 @@ fn has_event(cause: &Cause) -> bool {
 /// Converts a denial, and replaces its remedy, which is written for the holder of a token.
 fn denied(definition: &Definition, denied: Denied) -> CommandError {
     match definition.workflow().map(|open| &open.starter) {
-        Some(Starter::Operator(_)) => CommandError::Denied(denied),
-        Some(Starter::Automation(cause)) => {
-            AutomationRefusal::StepDenied { denied: Box::new(denied), starter: cause.subject() }
-                .into()
-        }
+        Some(starter) => workflow::denial(starter, denied),
         None if matches!(definition.kind, DefinitionKind::Schedule(_)) => {
             AutomationRefusal::ScheduleDenied { denied: Box::new(denied) }.into()
         }

@@ -22,6 +22,7 @@ use saltern_model::automation::{AutomationId, Definition, DefinitionKind, Step};
 use saltern_model::refusal::AutomationRefusal;
 use saltern_wire::job::Job;
 use saltern_wire::{JobId, LogicalTime};
+use std::time::Duration;
 
 /// Checks that the window `name` is defined.
 ///
@@ -41,6 +42,13 @@ pub(crate) fn is_open(index: &Index, name: &AutomationId, now: LogicalTime) -> b
     index.automations.rows.get(name).is_some_and(|row| {
         row.automation.paused.is_none() && row.window.is_some_and(|state| state.is_open_at(now))
     })
+}
+
+/// Returns the time for which each start opens the window `name`, or `None` if it is unknown.
+pub(super) fn length(index: &Index, name: &AutomationId) -> Option<Duration> {
+    let definition = &index.automations.rows.get(name)?.automation.definition;
+    let DefinitionKind::Window(window) = &definition.kind else { return None };
+    Some(Duration::from_millis(window.length_ms))
 }
 
 /// Returns the window within which `job` may offer its slots, if it is opened as a batch now.

@@ -18,7 +18,7 @@ use crate::index::Index;
 use crate::machine::{ApplyError, Transaction, access, audit, batch};
 use crate::table::timeline::{self, TimerKind};
 use crate::table::{self, job};
-use saltern_model::access::{Actor, Grant};
+use saltern_model::access::{Actor, Denied, Grant};
 use saltern_model::audit::{AuditOutcome, AuditTarget};
 use saltern_model::automation::reaction::{ActionOutcome, ActionSource};
 use saltern_model::automation::step::Action;
@@ -96,12 +96,13 @@ pub(super) fn replace(tx: &mut Transaction<'_>, workflow: Workflow) {
     }
 }
 
-/// Deletes the row of `workflow`, and schedules the deletion of its record.
+/// Deletes the row of `workflow`, schedules the deletion of its record, and wakes its parent.
 pub(in crate::machine) fn close(
     tx: &mut Transaction<'_>,
     workflow: &Workflow,
 ) -> Result<(), StoreError> {
     timeline::put(&mut tx.overlay, TimerKind::Workflow, tx.time, &workflow.jid.to_bytes());
+    tx.woken.extend(workflow.parent.map(|parent| WorkflowKind::Orchestration.id(parent)));
     super::delete(tx, &workflow.id())
 }
 
@@ -278,6 +279,17 @@ pub(crate) fn grant_of(
     }
 }
 
+/// Returns the refusal for a permission that `starter` lacks, with a remedy that fits the starter.
+pub(super) fn denial(starter: &Starter, denied: Denied) -> CommandError {
+    match starter {
+        Starter::Operator(_) => CommandError::Denied(denied),
+        Starter::Automation(cause) => {
+            let denied = Box::new(denied);
+            AutomationRefusal::StepDenied { denied, starter: cause.subject() }.into()
+        }
+    }
+}
+
 /// Checks that `actor`, who has the permissions `granted`, may pause, resume and kill `workflow`.
 /// The steps are not known in advance, so a caller other than the starter must be allowed to run
 /// any job.
@@ -363,7 +375,16 @@ fn audit_action(
             return Ok(());
         }
     };
+    audit_for(tx, workflow, (name, target), outcome)
+}
 
+/// Writes an audit entry in the starter's name, with an action of `workflow` and its target.
+pub(super) fn audit_for(
+    tx: &mut Transaction<'_>,
+    workflow: &Workflow,
+    (name, target): (&str, AuditTarget),
+    outcome: &AuditOutcome,
+) -> Result<(), StoreError> {
     let target = AuditTarget::ForWorkflow {
         target: Box::new(target),
         kind: workflow.kind,

@@ -11,7 +11,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use saltern_api_types::automation::AutomationStatus;
+use saltern_api_types::automation::{AutomationStatus, ScheduleStatus};
 use saltern_api_types::reactor::is_failing;
 use saltern_model::automation::reaction::SkipReason;
 use saltern_model::automation::{Automation, AutomationId, DefinitionKind};
@@ -115,12 +115,13 @@ fn register_schedules(mut group: Group<'_>, now: LogicalTime) {
     group.paused();
     group.gauge(
         "failing",
-        "Whether a schedule is failing (1) or not (0): its last job has failed on a minion, or a \
-         run has failed in the last 15 minutes and its jobs have not succeeded again",
+        "Whether a schedule is failing (1) or not (0): its last job or rollout has failed on a \
+         minion, or a run has failed in the last 15 minutes and its jobs have not succeeded again",
         |row, status| {
             let schedule = status.and_then(|status| status.schedule.as_ref());
             let has_failed_job = schedule.is_some_and(|schedule| schedule.failed_minions > 0);
-            Some(f64::from(u8::from(has_failed_job || is_failing(row, now))))
+            let has_failed_rollout = schedule.is_some_and(ScheduleStatus::has_failed_rollout);
+            Some(f64::from(u8::from(has_failed_job || has_failed_rollout || is_failing(row, now))))
         },
     );
     group.gauge(
@@ -148,6 +149,16 @@ fn register_schedules(mut group: Group<'_>, now: LogicalTime) {
         },
     );
     group.gauge(
+        "rollout_skipped",
+        "Whether a schedule has skipped its last occurrence because of its earlier rollout (1) or \
+         not (0). A paused or frozen schedule has no series",
+        |row, status| {
+            let last = if_active(row, status)?.schedule.as_ref()?.last.as_ref();
+            let reason = last.and_then(|last| last.skipped);
+            Some(f64::from(u8::from(reason == Some(SkipReason::UnfinishedRollout))))
+        },
+    );
+    group.gauge(
         "ahead",
         "Whether a schedule waits because the masters' clocks were set back (1) or not (0)",
         |_, status| Some(f64::from(u8::from(status?.schedule.as_ref()?.is_ahead))),
@@ -171,6 +182,7 @@ fn register_schedules(mut group: Group<'_>, now: LogicalTime) {
             (SkipReason::Missed, "missed"),
             (SkipReason::MaxRunning, "max_running"),
             (SkipReason::WindowClosed, "window_closed"),
+            (SkipReason::UnfinishedRollout, "unfinished_rollout"),
         ] {
             let labels = group.labels_with_reason(row, reason);
             skipped.get_or_create(&labels).inc_by(skip_count(row, skip));
@@ -179,7 +191,7 @@ fn register_schedules(mut group: Group<'_>, now: LogicalTime) {
     group.registry.register(
         "schedule_occurrences_skipped",
         "The number of occurrences that a schedule has skipped since it was defined. The label \
-         `reason` is `missed`, `max_running` or `window_closed`",
+         `reason` is `missed`, `max_running`, `window_closed` or `unfinished_rollout`",
         skipped,
     );
 }

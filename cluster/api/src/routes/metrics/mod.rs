@@ -139,7 +139,7 @@ impl Metrics {
         api: &Api,
         scope: &ReadScope,
         statuses: &BTreeMap<AutomationId, AutomationStatus>,
-        minions: Option<saltern_api_types::minion::MinionCounts>,
+        minions: Option<health::Census>,
         stalled: Option<&stalls::StalledWork>,
     ) -> Result<String, fmt::Error> {
         let mut registry = Registry::with_prefix("saltern");
@@ -340,7 +340,7 @@ fn register_raft(registry: &mut Registry, api: &Api) {
         registry,
         "failure_tolerance",
         help,
-        u64::from(crate::routes::cluster::failure_tolerance(&status, &short_of_space)),
+        u64::from(status.failure_tolerance(&short_of_space)),
     );
 
     // One series for each other master.

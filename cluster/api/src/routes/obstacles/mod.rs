@@ -24,6 +24,7 @@ use saltern_render::PillarRestrictions;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::files::ObjectId;
+use saltern_wire::runner::catalog::starts_rollout;
 use saltern_wire::target::Target;
 use saltern_wire::{JobId, MinionId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -222,7 +223,7 @@ fn stopped_automation(
     // A schedule without a target calls a runner, such as `state.orchestrate`.
     let may_run_states = schedule.is_none_or(|schedule| match schedule.target() {
         Some(_) => catalog::has(schedule.function(), Flag::ReturnsStates),
-        None => schedule.function().starts_with("state."),
+        None => schedule.function().starts_with("state.") || starts_rollout(schedule.function()),
     });
     let is_disabled = schedule.is_some_and(|schedule| !schedule.enabled);
     let pause = automation.paused.as_ref().map(|pause| pause.reason.clone());

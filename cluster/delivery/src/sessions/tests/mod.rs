@@ -14,6 +14,7 @@ mod last_good;
 mod link;
 mod liveness;
 mod output;
+mod packages;
 mod peers;
 mod probes;
 mod quota;

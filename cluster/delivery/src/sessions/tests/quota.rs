@@ -44,7 +44,7 @@ fn set_quota(cluster: &SessionTestCluster, bytes: usize) {
 }
 
 /// Starts two masters, and brings `web` over its quota at the first.
-async fn over_quota() -> (SessionTestCluster, Minion) {
+pub(super) async fn over_quota() -> (SessionTestCluster, Minion) {
     let cluster = cluster_of(2).await;
     let (mut minion, _) = cluster.join(0, "web").await;
     let jid = cluster.submit(0, "web", 60_000).await;

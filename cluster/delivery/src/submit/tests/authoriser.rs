@@ -453,6 +453,7 @@ fn start_rollout(
         back_to: Vec::new(),
         minions: RoaringBitmap::from([ordinal.0]),
         unguarded: Default::default(),
+        master_hosts: Default::default(),
         earlier_runs: Vec::new(),
         excerpt: RolloutExcerpt::default(),
     };

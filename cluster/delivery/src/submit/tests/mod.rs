@@ -154,6 +154,7 @@ impl Scene {
                 back_to: Vec::new(),
                 minions: ordinals.clone(),
                 unguarded: Default::default(),
+                master_hosts: Default::default(),
                 earlier_runs: Vec::new(),
                 excerpt: RolloutExcerpt::default(),
             };

@@ -4,7 +4,6 @@
 
 use super::site::{Host, PERIOD, Site};
 use anyhow::ensure;
-use saltern_jepsen::real::SLOW_ELECTIONS;
 use saltern_jepsen::real::testbed::PLANTED_BUG_VARIABLE;
 use saltern_system::clock::SystemClock;
 use saltern_wire::io::Clock;
@@ -257,15 +256,7 @@ impl Case {
 /// masters cannot connect to the third.
 async fn block_mesh_port() -> anyhow::Result<()> {
     let mut site = Site::start(2, "").await?;
-    let program = site.masters.cluster.fleet.binaries().master.display().to_string();
-    let mounts = site.shell.run(&format!(
-        r#"echo -m{program}:/opt/saltern-master
-        ldd {program} | awk '/=>/ {{print "-m" $3 ":/opt/libraries/" $1}}'"#
-    ))?;
-    let host = site.add_host(1, mounts.lines().map(str::to_owned).collect()).await?;
-
-    let token = site.shell.retry("saltern cluster join-token")?;
-    host.machine.run(&format!("/opt/scripts/join-masters {token} '{SLOW_ELECTIONS}'")).await?;
+    let host = site.add_master_host(1, Vec::new()).await?;
     site.masters.cluster.wait_for_voters(3).await?;
 
     Case::new("mesh-port", "/etc/nftables.conf").check_on(&site, &host).await

@@ -83,6 +83,25 @@ impl Site {
         Ok(host)
     }
 
+    /// Boots a host like [`Self::add_host`], and lets it join the masters.
+    pub async fn add_master_host(
+        &self,
+        number: u8,
+        mut mounts: Vec<String>,
+    ) -> anyhow::Result<Host> {
+        let program = self.masters.cluster.fleet.binaries().master.display();
+        let files = self.shell.run(&format!(
+            r#"echo -m{program}:/opt/saltern-master
+            ldd {program} | awk '/=>/ {{print "-m" $3 ":/opt/libraries/" $1}}'"#
+        ))?;
+        mounts.extend(files.lines().map(str::to_owned));
+        let host = self.add_host(number, mounts).await?;
+
+        let token = self.shell.retry("saltern cluster join-token")?;
+        host.machine.run(&format!("/opt/scripts/join-masters {token} '{SLOW_ELECTIONS}'")).await?;
+        Ok(host)
+    }
+
     /// Starts a guarded run of the comma-separated `sls`, and returns its jid.
     pub async fn start_guarded(&self, host: &Host, sls: &str) -> anyhow::Result<String> {
         self.wait_for_ping(host).await?;
@@ -222,6 +241,6 @@ impl Return {
 
 /// Returns a wait that is long enough for a host to recover.
 #[track_caller]
-fn recovery() -> Wait {
+pub fn recovery() -> Wait {
     Wait::here().within(RECOVERY_TIMEOUT).every(Duration::from_millis(500))
 }

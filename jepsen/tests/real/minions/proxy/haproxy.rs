@@ -180,7 +180,8 @@ impl ProxiedCluster {
             let addresses = if number == INSIDE_MINION { inside } else { lines_of(number) };
             let minion = &cluster.fleet.minions[number];
             let config = format!(
-                "id: {}\n{addresses}ca_fingerprint: {}\ndata_dir: {}\nstandby_delay_ms_max: 1000\n",
+                "id: {}\n{addresses}ca_fingerprint: {}\ndata_dir: {}\nstandby_delay_ms_max: 1000\n\
+                 package_inventory: false\n",
                 minion.id,
                 cluster.ca_fingerprint,
                 minion.data().display()

@@ -210,6 +210,9 @@ impl FaultTest<'_> {
         self.sh(&format!("{}\n{inject_script}", row.reset))?;
         let outcome = victim::run(self.root, self.disk, row, Some(fault));
         self.sh(repair_script)?;
+        if row.has_tag("manual") && matches!(fault, Fault::NoBlocks | Fault::NoInodes) {
+            self.sh(&row.repair)?;
+        }
         println!(
             "{} {fault:?}: {:?}",
             row.function,

@@ -20,6 +20,7 @@
 //! | `write` | A kill at the state's first write must interrupt it. |
 //! | `program` | A kill before each of the state's child programs must interrupt it. |
 //! | `halfway` | No kill can interrupt the work, so `reset` creates what a killed run leaves. |
+//! | `manual` | The operator has to run `mend` after a full disk too. |
 //! | `watch` | The state runs as if a watched state had changed. |
 //! | `repeats` | The state makes changes in every run. |
 //! | `silent` | The state reports no changes, even when it makes some. |
@@ -33,8 +34,10 @@ pub const TABLES_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/modules
 pub const TABLES: [&str; 9] =
     ["files", "system", "firewalls", "packages", "servers", "applications", "disks", "lxc", "virt"];
 
-const TAGS: [&str; 9] =
-    ["blocks", "inodes", "write", "program", "halfway", "watch", "repeats", "silent", "inert"];
+const TAGS: [&str; 10] = [
+    "blocks", "inodes", "write", "program", "halfway", "manual", "watch", "repeats", "silent",
+    "inert",
+];
 
 /// One fault test case, consisting of a state function, its arguments and the table settings that
 /// apply to it.

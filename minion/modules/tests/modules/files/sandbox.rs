@@ -272,9 +272,15 @@ impl Sandbox {
                     "{root}{}",
                     head.split([' ', '?']).nth(1).unwrap_or_default()
                 ));
+                let (status, body) = body.map_or((404, Vec::new()), |body| (200, body));
+
+                // Only apt needs to know the length. Our own clients must manage without it.
+                let mut response = format!("HTTP/1.0 {status} -\r\n");
+                if head.contains("APT-HTTP") {
+                    response += &format!("Content-Length: {}\r\n", body.len());
+                }
                 let _ = request_sender.send(head);
-                let status = format!("HTTP/1.0 {} -\r\n\r\n", if body.is_ok() { 200 } else { 404 });
-                let _ = stream.write_all(&[status.into_bytes(), body.unwrap_or_default()].concat());
+                let _ = stream.write_all(&[(response + "\r\n").into_bytes(), body].concat());
             }
         });
 

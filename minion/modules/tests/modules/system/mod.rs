@@ -12,6 +12,7 @@ mod http;
 mod init_scripts;
 mod mounts;
 mod nftables;
+mod patching;
 mod ps_and_disk;
 mod refusals;
 mod repositories;

@@ -3,15 +3,16 @@
 //!
 //! `long::machine` runs the scenarios against the real programs. With `SALTERN_RECORD=1`, it saves
 //! each command and its output in `recorded/`. The tests here replay those recordings, and check
-//! that the modules run exactly the same commands.
+//! that the modules run exactly the same commands. dnf and zypper have no recordings, because
+//! `long::rpm` runs them without a machine.
 
 use super::{SYSTEM_TESTS_DIR, assert_calls_return, host};
 use crate::files::sandbox::Sandbox;
 use serde_json::json;
 
 /// The programs that are replaced by the script `tool`, which records or replays their calls.
-const TOOLS: &str = "apt-cache apt-get dpkg-query dnf rpm zypper pacman systemctl rc-service \
-                     rc-update crontab curl";
+const TOOLS: &str =
+    "apt-cache apt-get dpkg-query pacman systemctl rc-service rc-update crontab curl";
 
 /// Runs the scenario for `provider` (such as "apt" or "systemd"), and returns the transcript of the
 /// commands that it ran.
@@ -21,8 +22,6 @@ const TOOLS: &str = "apt-cache apt-get dpkg-query dnf rpm zypper pacman systemct
 pub fn run_scenario(provider: &str, recording: Option<&str>) -> String {
     let (os_family, script, scenario): (_, _, fn(&Sandbox)) = match provider {
         "apt" => ("Debian", "", packages),
-        "dnf" => ("RedHat", "", packages),
-        "zypper" => ("Suse", "", packages),
         "pacman" => ("Arch", "", packages),
         "systemd" => ("Debian", "mkdir -p run/systemd/system", services),
         "openrc" => ("Gentoo", "mkdir -p run/openrc; touch run/openrc/softlevel", services),
@@ -48,7 +47,7 @@ pub fn run_scenario(provider: &str, recording: Option<&str>) -> String {
 
 /// Installs, queries, upgrades and removes test packages. The package `alpha` has the versions 1.0
 /// and 2.0, and `beta` depends on `alpha`.
-fn packages(host: &Sandbox) {
+pub fn packages(host: &Sandbox) {
     let installed = |new| json!({"old": "", "new": new});
     let removed = |old| json!({"old": old, "new": ""});
     assert_eq!(
@@ -241,8 +240,8 @@ fn replay(provider: &str) {
 }
 
 #[test]
-fn each_package_manager_installs_and_removes_packages() {
-    ["apt", "dnf", "zypper", "pacman"].into_iter().for_each(replay);
+fn apt_and_pacman_install_and_remove_packages() {
+    ["apt", "pacman"].into_iter().for_each(replay);
 }
 
 #[test]

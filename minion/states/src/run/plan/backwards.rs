@@ -252,9 +252,10 @@ impl Applying<'_> {
         let context = &self.engine.run_context;
         let revisions = context.remote.as_ref()?.revisions().ok()?;
         let ages = revisions.ages.as_deref()?.clone();
+        let source = context.location.source;
         let kind = if let Some(undoes) = ages.undoes {
             RunKind::Rollback(undoes)
-        } else if matches!(context.location.source, RunSource::Automatic | RunSource::Local) {
+        } else if source.is_automatic() || source == RunSource::Local {
             // `salt-call` may come from cron.
             RunKind::Automatic
         } else {

@@ -29,6 +29,7 @@ use super::apply::Applying;
 use super::engine::Engine;
 use super::reboot::{LoadedRun, Reboots};
 use super::rendering::ReadyStates;
+use crate::masters::Masters;
 use applied::{AppliedRecord, OrderedJob};
 use digest::DigestKey;
 use guard::{PlanGuard, PlanStateHash};
@@ -167,6 +168,8 @@ impl Applying<'_> {
             }
         }
 
+        self.complete_patch_plan(&mut returned.value)?;
+
         // The first result carries the leftovers and the warnings.
         let remote = self.engine.run_context.remote.as_ref();
         let may_be_stale = remote.is_some_and(|remote| remote.has_stale_environments());
@@ -216,6 +219,36 @@ impl Applying<'_> {
 
         self.refuse_if_backwards(&low)?;
 
+        // The states of a patch run have their planned changes as arguments.
+        let guard = match self.options.patch {
+            Some(_) => None,
+            None => Some(self.build_guard(id, &**masters, &low)?),
+        };
+
+        // Record the start before the first change, so that a crash cannot lead to a second
+        // attempt.
+        AppliedRecord::record_job_durably(
+            &self.engine.data_dir,
+            begun_key,
+            self.engine.ordered(jid),
+        )
+        .map_err(|error| {
+            format!("{REFUSED}cannot record the plan in the minion's data directory: {error}")
+        })?;
+        let returned = self.apply_and_record(low, None, guard);
+        self.record_plan_if_done(id, &returned);
+        Ok(returned)
+    }
+
+    /// Returns the guard that restricts the states in `low` to the plan `id`.
+    ///
+    /// Fails if the plan cannot be fetched, the set of states has changed, or the run has to end.
+    fn build_guard(
+        &mut self,
+        id: PlanId,
+        masters: &dyn Masters,
+        low: &Low,
+    ) -> Result<PlanGuard, String> {
         // Fetch the plan's hashes, and check that the plan covers the same set of states.
         let CallResponse::Plan(planned) =
             masters.send_and_wait(Call::Plan(id)).map_err(|reason| format!("{REFUSED}{reason}"))?
@@ -229,7 +262,7 @@ impl Applying<'_> {
 
         let planned: Vec<PlanStateHash> =
             planned.iter().filter_map(|text| PlanStateHash::parse(text)).collect();
-        let run_digest = self.engine.digest_of(&low);
+        let run_digest = self.engine.digest_of(low);
         let mut observer = Observer::for_planning(self.engine);
 
         if planned.iter().any(|hash| hash.run != run_digest) {
@@ -246,21 +279,7 @@ impl Applying<'_> {
             // The plan stays usable, because nothing of it has been applied.
             return Err(reason);
         }
-        let guard = PlanGuard::new(&planned, run_digest, &observer, dry_run.finished());
-
-        // Record the start before the first change, so that a crash cannot lead to a second
-        // attempt.
-        AppliedRecord::record_job_durably(
-            &self.engine.data_dir,
-            begun_key,
-            self.engine.ordered(jid),
-        )
-        .map_err(|error| {
-            format!("{REFUSED}cannot record the plan in the minion's data directory: {error}")
-        })?;
-        let returned = self.apply_and_record(low, None, Some(guard));
-        self.record_plan_if_done(id, &returned);
-        Ok(returned)
+        Ok(PlanGuard::new(&planned, run_digest, &observer, dry_run.finished()))
     }
 
     /// Records that this job has applied all of the plan `id`, unless `returned` is a failure.
@@ -334,7 +353,7 @@ impl Applying<'_> {
         self.finish_cluster_run(&run);
         if self.options.undoes.is_some() {
             self.finish_undo(&run);
-        } else if self.mode.is_real() {
+        } else if self.mode.is_real() && self.options.patch.is_none() {
             let states = run
                 .finished()
                 .iter()

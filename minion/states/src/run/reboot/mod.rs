@@ -35,6 +35,7 @@ use saltern_sls::run::{Call, Outcome, Run};
 use saltern_system::clock::SystemEntropy;
 use saltern_wire::crypto::seal::Sealer;
 use saltern_wire::io::draw;
+use saltern_wire::patch::REBOOT_TAG;
 use saltern_wire::pillar::{PillarRequest, RebootKey};
 use saltern_wire::time::human;
 use saltern_wire::{Decoder, JobId, StateResult, Value, cast};
@@ -336,8 +337,11 @@ impl Engine {
             self.forget_owed_reactions(state);
         }
 
-        let report = self.result_of_reboot(pending, is_killed, ending);
+        let mut report = self.result_of_reboot(pending, is_killed, ending);
         if let Some(state) = run.current().filter(|_| ending.reason_to_end().is_none()) {
+            if state.tag() == REBOOT_TAG {
+                report = self.verify_patch_reboot(report);
+            }
             if state.flag("reload_grains") == Some(true) {
                 self.run_context.reload_grains()?;
             }

@@ -11,6 +11,7 @@ use crate::run::options::RunOptions;
 use saltern_modules::{Args, FunctionError, FunctionOutput};
 use saltern_sls::Host;
 use saltern_wire::health_check::{HEALTH_TAG, UNCHECKED_KEY};
+use saltern_wire::patch::REBOOT_TAG;
 use saltern_wire::text::plural;
 use saltern_wire::time::human;
 use saltern_wire::{Value, cast};
@@ -19,6 +20,10 @@ use std::time::Duration;
 
 /// The pause between two rounds of checks.
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
+
+/// The time that services get to start after the reboot of a patch run. The minion is among the
+/// first of them, and no state waits for the others.
+const STARTUP_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// Salt's return code for a run in which a state has failed.
 const RETCODE_FAILED: i32 = 2;
@@ -37,7 +42,10 @@ impl Engine {
 
         let start_time = self.run_context.templates.now().strftime("%H:%M:%S.%6f").to_string();
         let started = self.host.context.clock.monotonic();
-        let results = self.check_for(options.args, period);
+        let has_rebooted =
+            states.get(REBOOT_TAG).is_some_and(|state| state["changes"] != json!({}));
+        let healthy_by = if has_rebooted { started + STARTUP_TIME_MAX } else { started };
+        let results = self.check_for(options.args, period, healthy_by);
         let elapsed = self.host.context.clock.monotonic().saturating_sub(started);
 
         let is_healthy = results.as_ref().is_ok_and(|results| results.failed.is_empty());
@@ -61,12 +69,23 @@ impl Engine {
         }
     }
 
+    /// Returns whether the call's SLS files have any checks. Fails if they cannot be loaded.
+    pub(in crate::run) fn has_health_checks(&self, args: &Args) -> Result<bool, FunctionError> {
+        Ok(!self.load_checks(&self.rendered_sls(args)?, args)?.is_empty())
+    }
+
     /// Repeats the checks of the call's SLS files until one fails or `period` has passed, and
     /// returns the results of the last round. Without checks, it still waits, so that a change that
-    /// soon cuts the host off keeps this result from arriving.
+    /// soon cuts the host off keeps this result from arriving. Until the monotonic time
+    /// `healthy_by`, failures before the first success do not count.
     ///
     /// Fails if the checks cannot be loaded, if the job is killed, or if the host is cut off.
-    fn check_for(&self, args: &Args, period: Duration) -> Result<CheckResults, FunctionError> {
+    fn check_for(
+        &self,
+        args: &Args,
+        period: Duration,
+        healthy_by: Duration,
+    ) -> Result<CheckResults, FunctionError> {
         self.recording().map_or(Ok(()), |run| run.verdict()).map_err(FunctionError::Failed)?;
         let checks = self.load_checks(&self.rendered_sls(args)?, args)?;
         let clock = &self.host.context.clock;
@@ -74,8 +93,12 @@ impl Engine {
         loop {
             let results = self.run_round(&checks);
             let now = clock.monotonic();
-            let remaining = period.saturating_sub(now - *first_passed.get_or_insert(now));
-            if !results.failed.is_empty() || remaining.is_zero() {
+            let remaining = match (results.failed.is_empty(), first_passed) {
+                (true, _) => period.saturating_sub(now - *first_passed.get_or_insert(now)),
+                (false, None) => healthy_by.saturating_sub(now),
+                (false, Some(_)) => Duration::ZERO,
+            };
+            if remaining.is_zero() {
                 return Ok(results);
             }
 

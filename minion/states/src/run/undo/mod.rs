@@ -32,7 +32,6 @@ use crate::undo::unconfirmed::{load_report, unconfirmed_run};
 use recording::Terms;
 use saltern_modules::FunctionOutput;
 use saltern_sls::compile::Low;
-use saltern_wire::freeze::RunSource;
 use saltern_wire::health_check::HEALTH_TAG;
 use saltern_wire::state_run::{REFUSED_PREFIX, fails_run, shows_applied_change};
 use saltern_wire::undo::{
@@ -89,7 +88,7 @@ impl Applying<'_> {
         let run_context = &self.engine.run_context;
         let mut period = self.options.confirm_within;
 
-        if run_context.location.source == RunSource::Automatic {
+        if run_context.location.source.is_automatic() {
             let configured =
                 run_context.option(PERIOD_OPTION).as_u64().filter(|seconds| *seconds > 0);
             period = period.or(configured.map(Duration::from_secs));

@@ -18,7 +18,7 @@ pub(super) fn by_key<K: Ord>(
 }
 
 /// Groups minions by a kind and a reason, and orders the groups by their kind.
-pub(super) fn by_reason<K: Ord>(
+pub(crate) fn by_reason<K: Ord>(
     items: impl IntoIterator<Item = ((K, String), MinionId)>,
 ) -> Vec<((K, String), Vec<MinionId>)> {
     let mut groups = by_key(items);

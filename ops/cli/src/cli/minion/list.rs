@@ -5,11 +5,11 @@
 
 use super::health::grain_text;
 use super::{conditions_text, groups, no_match, round_trip};
-use crate::cli::lookup::{one_of, print_download};
+use crate::cli::lookup::{CsvOption, one_of, print_download};
 use crate::cli::target::TargetOptions;
 use crate::cli::{CliError, Session};
 use crate::output::table::{ROWS_MAX, Table};
-use crate::output::{Format, Printable, document, names, style};
+use crate::output::{Printable, document, names, style};
 use saltern_api_types::endpoints::{DownloadInventoryCsv, Endpoint, ListMinions};
 use saltern_api_types::equal_changes::replace_word;
 use saltern_api_types::minion::{Condition, MinionOrder};
@@ -58,9 +58,8 @@ pub struct ListArguments {
     /// Also show the result of the last run, the connection, the version and the last job
     #[arg(long, conflicts_with = "csv")]
     wide: bool,
-    /// Print comma-separated values for a spreadsheet
-    #[arg(long)]
-    csv: bool,
+    #[command(flatten)]
+    csv: CsvOption,
     #[command(flatten)]
     target_options: TargetOptions,
 }
@@ -79,11 +78,7 @@ struct ListOutput {
 /// Fails with `NoMatch` if a target or a search matches no minion. Also fails if the arguments are
 /// invalid, a request fails, or the output cannot be written.
 pub(super) async fn run(arguments: ListArguments, session: &mut Session) -> Result<(), CliError> {
-    if arguments.csv && session.screen.format() != Format::Text {
-        let message = "--csv is an output format of its own; remove either it or --output";
-        return Err(CliError::Usage(message.into()));
-    }
-
+    let is_csv = arguments.csv.is_set(session)?;
     let is_narrowed = arguments.target != "*" || arguments.search.is_some();
     let target = arguments.target_options.target(arguments.target)?;
     let query = MinionQuery {
@@ -95,7 +90,7 @@ pub(super) async fn run(arguments: ListArguments, session: &mut Session) -> Resu
     };
 
     // A download does not say how many minions have matched, so they are counted first.
-    let list = if arguments.csv {
+    let list = if is_csv {
         let count = MinionQuery { limit: Some(0), ..query.clone() };
         let response = session.client.send(ListMinions.query(&count)).await?;
         session.unwrap_response(response)?
@@ -106,7 +101,7 @@ pub(super) async fn run(arguments: ListArguments, session: &mut Session) -> Resu
         return Err(no_match("no minion matches; run `saltern minion list` to see all minions"));
     }
 
-    if arguments.csv {
+    if is_csv {
         return print_download(DownloadInventoryCsv.query(&query), session).await;
     }
 
@@ -140,10 +135,12 @@ pub(super) async fn fetch_minions(
     }
 }
 
-/// Returns whether something is wrong with `minion`. A missing run is not enough for that.
+/// Returns whether something is wrong with `minion`. A missing run or a pending update is not
+/// enough for that.
 fn needs_attention(minion: &MinionView) -> bool {
-    let is_calm =
-        |condition: &Condition| matches!(condition, Condition::Healthy | Condition::NoRecentRun);
+    let is_calm = |condition: &Condition| {
+        condition.is_routine() || matches!(condition, Condition::Healthy | Condition::NoRecentRun)
+    };
     !minion.conditions.iter().all(is_calm) || !problems(minion).is_empty()
 }
 
@@ -291,7 +288,10 @@ impl ListOutput {
     /// most serious first. Every failed or offline minion is named.
     fn grouped_text(&self) -> String {
         let items = self.list.minions.iter().map(|minion| {
-            let kind = (!needs_attention(minion), minion.conditions.clone());
+            // Routine conditions would split the minions that have the same trouble.
+            let mut conditions = minion.conditions.clone();
+            conditions.retain(|condition| !condition.is_routine());
+            let kind = (!needs_attention(minion), conditions);
             ((kind, reason(minion)), minion.id.clone())
         });
 
@@ -422,6 +422,17 @@ Only 2 of 3 masters answered. The minions of the others count as offline.
 
         assert!(text.lines().nth(1).is_some_and(|row| row.starts_with("web-700 ")), "{text}");
         assert!(text.ends_with("760 more rows\n800 minions: 799 healthy, 1 failed\n"), "{text}");
+    }
+
+    #[test]
+    fn pending_updates_do_not_bury_a_failure() {
+        let text = on_terminal(|number| match number {
+            700 => failed(number, "no such user"),
+            _ => minion(number, &[Condition::Healthy, Condition::SecurityUpdates]),
+        });
+
+        assert!(text.lines().nth(1).is_some_and(|row| row.starts_with("web-700 ")), "{text}");
+        assert!(text.ends_with("799 healthy, 1 failed, 799 with security updates\n"), "{text}");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 pub(super) mod adopt;
 mod binaries;
-mod groups;
+pub(super) mod groups;
 mod health;
 pub(super) mod install;
 pub(super) mod label;
@@ -168,7 +168,7 @@ pub async fn run(command: MinionCommand, session: &mut Session) -> Result<u8, Cl
 }
 
 /// Returns the error for a selection that matches no minion. The command exits with 2.
-fn no_match(message: impl Into<String>) -> CliError {
+pub(super) fn no_match(message: impl Into<String>) -> CliError {
     ClientError::Refused { failure: ApiError::new(ApiErrorCode::NoMatch, message) }.into()
 }
 

@@ -128,7 +128,7 @@ pub(super) struct RolloutOptions {
     window: Option<String>,
     /// If the rollout fails, apply this revision of the state tree instead of each minion's last
     /// good one: a number from `saltern files log`, or a prefix of a revision's id
-    #[arg(long, value_name = "REVISION")]
+    #[arg(long, value_name = "REVISION", conflicts_with = "patch")]
     back_to: Option<String>,
     /// If the rollout fails, let the changed minions keep the change
     #[arg(long, conflicts_with = "back_to")]

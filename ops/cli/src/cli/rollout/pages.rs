@@ -54,7 +54,7 @@ pub(super) fn describe_preview(preview: &RolloutPreview) -> String {
 
     if !preview.unplanned.is_empty() {
         let unplanned = name_some(&preview.unplanned);
-        text += &format!("In no wave, because they did not return for the plan: {unplanned}\n");
+        text += &format!("In no wave, because they have no usable plan: {unplanned}\n");
     }
 
     text += &(sanitize(&preview.stop_text()) + "\n");
@@ -209,8 +209,7 @@ fn frame_with_title(view: &RolloutView, title: String, now: LogicalTime, extent:
     let mut rows: Vec<Row> =
         view.waves.iter().map(|wave| wave_row(wave, summary, now, extent)).collect();
     if !view.unplanned.is_empty() {
-        let detail =
-            format!("did not return for the plan: {}", extent.names(&view.unplanned, true));
+        let detail = format!("no usable plan: {}", extent.names(&view.unplanned, true));
         rows.push(Row::new(Mark::Skipped, "no wave", detail));
     }
 

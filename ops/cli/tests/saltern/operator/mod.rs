@@ -210,6 +210,10 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         ("minion-runs", vec!["minion", "runs", "minion-1"]),
         ("minion-list", vec!["minion", "list"]),
         ("minion-show", vec!["minion", "show", "minion-1"]),
+        ("package-history", vec!["package", "history", "minion-1"]),
+        ("package-list", vec!["package", "list", "minion-1"]),
+        ("package-search", vec!["package", "search", "*"]),
+        ("package-status", vec!["package", "status"]),
         ("ssh-attach", vec!["ssh", "attach", "a@127.0.0.1", "--once", "--ssh-option", "Port=1"]),
         ("stats-host", vec!["stats", "minion-1", "--graph", "load"]),
         ("stats-group", vec!["stats", "*", "--graph", "load"]),
@@ -278,6 +282,8 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
     let code = |name: &str| match name {
         "plan" => 1,
         "minion-mine" => 2,
+        // These minions report no packages.
+        "package-search" => 3,
         // The login fails.
         "minion-install" => 1,
         // No SSH server listens on that port.

@@ -29,6 +29,7 @@ const RUNNABLE_PREFIXES: &[&str] = &[
     "saltern minion list",
     "saltern minion runs",
     "saltern minion show",
+    "saltern package status",
     "saltern key list",
     "saltern key show",
     "saltern key reject",

@@ -5,6 +5,7 @@
 //!   writes    ── small writes through the API, with the same client against etcd
 //!   history   ── lists of jobs with a million stored returns
 //!   preview   ── `saltern plan --branch` for a large fleet
+//!   packages  ── searches in the inventory of packages, and its daily cost
 //!   tree      ── the states and pillar that highstate and preview use
 //!   meter     ── the resources that the masters and their workers use
 //! ```
@@ -12,6 +13,7 @@
 pub mod highstate;
 pub mod history;
 mod meter;
+pub mod packages;
 pub mod preview;
 mod tree;
 pub mod writes;

@@ -396,3 +396,13 @@ fn every_module_that_hears_from_other_hosts_has_been_decided() {
 
     assert_eq!(Vec::from_iter(undecided.map(|entry| entry.name)), [""; 0]);
 }
+
+#[test]
+fn event_data_keeps_its_marks_in_the_pillar_of_a_rollout() {
+    let case = Case { source: SourceKind::Beacon, sent: &json!("a; reboot") };
+    let body = "a: {runner.rollout.run: [tgt: db-1, pillar: {x: {{ x | json }} }]}";
+
+    let calls = case.run(Kind::Reaction, body).expect("there is a route").expect("it renders");
+
+    assert!(calls[0]["pillar"].get(saltern_wire::pillar::MARKS_KEY).is_some(), "{calls}");
+}

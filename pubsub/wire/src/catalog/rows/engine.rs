@@ -282,8 +282,8 @@ pub(super) const ROWS: &[Entry] = &[
             "plan @text, mods: any=None @path, exclude: any=None @data, saltenv=None @path, \
              pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
              time_limit: any=None @word, leftovers=False @flag, at=None @text, staged=None @text, \
-             strict=False @flag, undo=None, confirm_within: any=None @number, \
-             undo_on_failure=False @flag"
+             strict=False @flag, undo=None, patch=None @word, packages=None @word, \
+             reboot=None @word, confirm_within: any=None @number, undo_on_failure=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions, Flag::SyncsGrains, Flag::ReturnsStates],
@@ -409,7 +409,8 @@ pub(super) const ROWS: &[Entry] = &[
             "mods: any=None @path, exclude: any=None @data, saltenv=None @path, \
              pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
              time_limit: any=None @word, leftovers=False @flag, at=None @text, staged=None @text, \
-             strict=False @flag, undo=None"
+             strict=False @flag, undo=None, patch=None @word, packages=None @word, \
+             reboot=None @word"
         ),
         runner: Runner::Engine,
         flags: &[

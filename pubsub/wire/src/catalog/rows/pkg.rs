@@ -173,6 +173,18 @@ pub(super) const ROWS: &[Entry] = &[
         flags: &[Flag::StrictlyReadOnly, Flag::ForLimitedCallers],
     },
     Entry {
+        name: "pkg.inventory",
+        parameters: parameters!("refresh=False @flag"),
+        runner: Runner::Module,
+        flags: &[Flag::ReadOnly],
+    },
+    Entry {
+        name: "pkg.reboot_reasons",
+        parameters: &[],
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly, Flag::ForLimitedCallers],
+    },
+    Entry {
         name: "pkg.which",
         parameters: parameters!("path @path"),
         runner: Runner::Module,

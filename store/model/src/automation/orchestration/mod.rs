@@ -8,8 +8,8 @@ mod wording;
 
 pub use record::{
     ALL_STATES, ControlRequest, Ending, Mark, OrchestrationChange, OrchestrationRecord,
-    OrchestrationRequest, OrchestrationStart, SealedPart, StateEntry, StateEvent, StepRecord,
-    StepUpdate, Wait,
+    OrchestrationRequest, OrchestrationStart, RolloutStart, SealedPart, StateEntry, StateEvent,
+    StepRecord, StepUpdate, Wait,
 };
 
 use crate::access::ReadScope;

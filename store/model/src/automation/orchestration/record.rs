@@ -6,6 +6,7 @@
 use super::{OrchestrationStep, OrchestrationSummary};
 use crate::automation::step::Action;
 use crate::message::Message;
+use crate::rollout::record::{RolloutSpec, Wave};
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::event::Cursor;
 use saltern_wire::fetch::Revisions;
@@ -128,7 +129,7 @@ pub enum Wait {
         /// The cluster time at which the step stops waiting.
         deadline: Option<LogicalTime>,
     },
-    /// Runner calls are in progress. Each item has the id and the function of one.
+    /// Runner calls or a rollout are in progress. Each item has the id and the function of one.
     Runners(Vec<(JobId, String)>),
     /// The step reads events.
     Event {
@@ -190,6 +191,18 @@ pub struct OrchestrationChange {
     /// The end of the orchestration, if this is its last change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ending: Option<Ending>,
+    /// The rollout that the last of `steps` starts, as a child of the orchestration.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<Box<RolloutStart>>,
+}
+
+/// A rollout that a step starts.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RolloutStart {
+    /// The plan and the options.
+    pub spec: RolloutSpec,
+    /// The waves.
+    pub waves: Vec<Wave>,
 }
 
 /// A piece of the encrypted compiled states.

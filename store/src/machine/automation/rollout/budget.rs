@@ -10,18 +10,44 @@
 //!
 //! A minion gives its place up when it has passed its health checks. The budget cannot limit a
 //! fault that shows only after that, so the first such failure stops the rollout.
+//!
+//! In a patch run, a *master host* is a minion that also runs a master. Only the leader knows
+//! whether the cluster can lose a voter, so such a host gets its turn only in a step of the leader.
+//! That step gives the turn at once or not at all, and leaves no permission that could go stale.
 
 use crate::index::{Index, OpenJob};
+use crate::machine::automation::window;
 use roaring::RoaringBitmap;
 use saltern_model::automation::workflow::WorkflowKind;
 use saltern_model::rollout::record::RolloutJob;
 use saltern_model::rollout::view::JobPurpose;
 use saltern_model::rollout::{Rollout, StopReason};
-use saltern_wire::JobId;
 use saltern_wire::freeze::Blocks;
 use saltern_wire::job::Job;
 use saltern_wire::plan::APPLY_PLAN;
 use saltern_wire::testing::planted::{self, Planted};
+use saltern_wire::{JobId, LogicalTime};
+use std::time::Duration;
+
+/// The longest time before the end of its window in which a patch run with reboots starts no
+/// minion. Most hosts install their updates within it, and so reboot while the window is open.
+const REBOOT_MARGIN_MAX: Duration = Duration::from_secs(15 * 60);
+
+/// The next step for the master hosts of a rollout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MasterTurn {
+    /// The host with this ordinal may start if the cluster can lose a voter.
+    Due(u32),
+    /// A host has been given its turn, and has not taken it.
+    Offered,
+    /// The next host waits for a master host of any rollout.
+    Behind {
+        /// The job that the other host has not finished.
+        jid: JobId,
+        /// The ordinal of the other host.
+        minion: u32,
+    },
+}
 
 /// Returns the rollout that has opened the open job `jid`, if one has.
 pub(super) fn owner(index: &Index, jid: JobId) -> Option<&Rollout> {
@@ -32,6 +58,13 @@ pub(super) fn owner(index: &Index, jid: JobId) -> Option<&Rollout> {
 /// Returns the minions on which a freeze blocks all runs.
 pub(crate) fn frozen(index: &Index) -> RoaringBitmap {
     crate::table::freeze::minions(&index.freezes, Blocks::AllRuns)
+}
+
+/// Returns the minions that get no turn in a rollout, because they are frozen. In a wave of
+/// a rule or a schedule, the operators' freezes of automatic runs count too.
+pub(crate) fn held_back(index: &Index, is_automatic: bool) -> RoaringBitmap {
+    let rows = index.freezes.values().filter(|row| is_automatic && row.freeze.owner.is_operator());
+    rows.fold(frozen(index), |all, row| all | &row.minions)
 }
 
 /// Returns the minions whose return a rollout awaits for its current `job`, which is `open`. A
@@ -61,17 +94,85 @@ pub(in crate::machine) fn ignores_window(job: &Job) -> bool {
     owner.is_some_and(|(kind, _)| kind == WorkflowKind::Rollout) && job.function != APPLY_PLAN
 }
 
-/// Returns the queued minions of the batch job `jid` that may start next, and the number of them
-/// that may. Returns `None` if the job does not belong to a rollout.
-pub(in crate::machine) fn admit(index: &Index, jid: JobId) -> Option<(RoaringBitmap, u64)> {
+/// Returns whether the window of `rollout`, if it has one, lets a minion start the plan at `now`.
+/// A patch run with reboots leaves the last quarter unused, up to [`REBOOT_MARGIN_MAX`].
+pub(crate) fn is_in_window(index: &Index, rollout: &Rollout, now: LogicalTime) -> bool {
+    let Some(name) = &rollout.spec.request.window else { return true };
+    let length = window::length(index, name).filter(|_| rollout.spec.may_reboot());
+    let margin = (length.unwrap_or_default() / 4).min(REBOOT_MARGIN_MAX);
+
+    window::is_open(index, name, now.plus(margin))
+}
+
+/// Returns the queued minions of the batch job `jid` that may start at `now`, without the master
+/// hosts, and the number of them that may. Returns `None` if the job does not belong to a rollout.
+pub(in crate::machine) fn admit(
+    index: &Index,
+    jid: JobId,
+    now: LogicalTime,
+) -> Option<(RoaringBitmap, u64)> {
     let rollout = owner(index, jid)?;
+    let (candidates, count) = within_budget(index, rollout, jid, now)?;
+    Some((candidates - &rollout.spec.master_hosts, count))
+}
+
+/// Returns the next step for the master hosts of `rollout`, or `None` if none of them is next at
+/// `now`. They follow all other minions of their wave.
+pub(crate) fn master_turn(
+    index: &Index,
+    rollout: &Rollout,
+    now: LogicalTime,
+) -> Option<MasterTurn> {
+    let hosts = &rollout.spec.master_hosts;
+    let job = rollout.current_job().filter(|job| job.purpose == JobPurpose::Apply)?;
+    let open = index.open.get(&job.jid)?;
+    if !open.waiting.is_disjoint(hosts) {
+        return Some(MasterTurn::Offered);
+    }
+
+    let is_giving_turns = !open.status.paused
+        && open.status.end_reason.is_none()
+        && now < open.expires
+        && !index.is_suspended(open);
+    let (candidates, count) = within_budget(index, rollout, job.jid, now)?;
+    let are_others_done = (unfinished(rollout, open) | &candidates).is_subset(hosts);
+    let next = candidates.min().filter(|_| is_giving_turns && are_others_done && count > 0)?;
+
+    Some(match busy_master_host(index) {
+        Some((jid, minion)) => MasterTurn::Behind { jid, minion },
+        None => MasterTurn::Due(next),
+    })
+}
+
+/// Returns a job and the ordinal of a master host that may be patching itself in it. That includes
+/// a host that is lost or overdue, or whose rollout has ended, because it can still reboot.
+fn busy_master_host(index: &Index) -> Option<(JobId, u32)> {
+    index.automations.rollouts.values().find_map(|rollout| {
+        let mut applying = rollout.jobs.iter().filter(|job| job.purpose == JobPurpose::Apply);
+        applying.find_map(|job| {
+            let open = index.open.get(&job.jid)?;
+            let busy = (&open.waiting | &open.accepted) & &rollout.spec.master_hosts;
+            Some((job.jid, busy.min()?))
+        })
+    })
+}
+
+/// Returns the queued minions of the job `jid` of `rollout` that are next at `now`, and the number
+/// of them that the budget and the concurrency allow. Returns `None` if the job is not open.
+fn within_budget(
+    index: &Index,
+    rollout: &Rollout,
+    jid: JobId,
+    now: LogicalTime,
+) -> Option<(RoaringBitmap, u64)> {
     let open = index.open.get(&jid)?;
     let is_current = rollout.current_job().is_some_and(|job| job.jid == jid);
-    if !is_current || rollout.paused_by.is_some() {
+    let is_in_time = rollout.is_rolling_back() || is_in_window(index, rollout, now);
+    if !is_current || !is_in_time || rollout.paused_by.is_some() {
         return Some((RoaringBitmap::new(), 0));
     }
 
-    let mut candidates = &open.queued - frozen(index);
+    let mut candidates = &open.queued - held_back(index, rollout.has_automatic_runs());
     if let Some(exempt) = exempt(rollout, open) {
         candidates &= exempt;
     }

@@ -18,14 +18,16 @@
 //!   failure of a minion that had passed its health checks.
 //! - A rollout stops in the log entry that completes a wave whose changed minions have all failed.
 //! - A minion starts to apply the plan at most once, and each step of the rollback at most once.
+//! - Of the master hosts of all rollouts, at most one has its turn or is applying its plan.
 //! - A rollout freezes the automatic runs of its minions until it succeeds or is unfrozen.
 
 mod budget;
 mod stages;
 mod step;
 
+pub use budget::MasterTurn;
 pub(in crate::machine) use budget::{admit, ignores_window};
-pub(crate) use budget::{awaited, frozen, is_dropped};
+pub(crate) use budget::{awaited, frozen, held_back, is_dropped, is_in_window, master_turn};
 pub(in crate::machine) use stages::{
     lose_given_up, lose_unreachable, record_last_results, record_undone, review,
 };
@@ -38,8 +40,9 @@ use crate::error::StoreError;
 use crate::index::Index;
 use crate::machine::{ApplyError, Transaction, access, batch, freeze, job};
 use crate::table;
-use saltern_model::access::{Actor, Grant};
+use saltern_model::access::{Actor, Denied, Grant, Role};
 use saltern_model::audit::AuditTarget;
+use saltern_model::automation::AutomationId;
 use saltern_model::automation::reaction::ActionOutcome;
 use saltern_model::automation::workflow::{Starter, Workflow, WorkflowKind};
 use saltern_model::event::SentEvent;
@@ -51,6 +54,7 @@ use saltern_model::rollout::{
     ROLLBACK_STEPS_MAX, Rollout, RolloutControl, RolloutSpec, StopReason, WAVES_MAX,
 };
 use saltern_wire::event::Origin;
+use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::files::ObjectId;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use serde_json::json;
@@ -59,16 +63,18 @@ use std::time::Duration;
 /// The maximum number of stored rollouts. All are held in memory.
 const ROLLOUTS_MAX: usize = 256;
 
-/// Starts a rollout on behalf of `actor`, freezes its minions, and replies with its id.
+/// Starts a rollout on behalf of `starter`, freezes its minions, and replies with its id. `parent`
+/// is the orchestration that waits for it.
 ///
 /// Fails as [`check_start`] does, and with `Limit` if too many rollouts exist.
 pub(super) fn start(
     tx: &mut Transaction<'_>,
-    actor: Actor,
+    starter: &Starter,
+    parent: Option<JobId>,
     spec: &RolloutSpec,
     waves: &[Wave],
 ) -> Result<Reply, ApplyError> {
-    check_start(tx.index, tx.time, &actor, spec)?;
+    check_start(tx.index, tx.time, starter, spec)?;
     let is_consistent = (1..=WAVES_MAX).contains(&waves.len())
         && spec.back_to.len() <= ROLLBACK_STEPS_MAX
         && spec.budget > 0
@@ -84,8 +90,8 @@ pub(super) fn start(
     let opened = Workflow {
         jid: spec.id,
         kind: WorkflowKind::Rollout,
-        starter: Starter::Operator(actor.clone()),
-        parent: None,
+        starter: starter.clone(),
+        parent,
         revisions,
         plan: Some(spec.request.plan.jid),
         window: spec.request.window.clone(),
@@ -96,14 +102,28 @@ pub(super) fn start(
     if let Some(id) = evicted {
         table::rollout::delete(&mut tx.overlay, &mut tx.index.automations.rollouts, id);
     }
+    let actor = match starter {
+        Starter::Operator(actor) => actor.clone(),
+        Starter::Automation(_) => {
+            Actor { name: starter.subject(), role: Role::Viewer, token: None }
+        }
+    };
     freeze::freeze_for_rollout(tx, spec.id, &actor.name, &spec.minions);
-    let rollout = Rollout::new(spec.clone(), waves.to_vec(), actor, tx.time);
+    let automation = starter.cause().map(|cause| cause.rule.clone());
+    let rollout =
+        Rollout { automation, ..Rollout::new(spec.clone(), waves.to_vec(), actor, tx.time) };
     announce(tx, &rollout, "started", Some(&rollout.actor.name));
     store(tx, rollout);
     Ok(Reply::Runner(ActionOutcome::Started(spec.id)))
 }
 
-/// Checks that `actor` could start the rollout `spec` at `time`.
+/// Returns the action and the target for the audit log of the start of the rollout `spec`.
+pub(super) fn describe_start(spec: &RolloutSpec) -> (&'static str, AuditTarget) {
+    let plan = spec.request.plan.to_string();
+    ("rollout.start", AuditTarget::Rollout { id: spec.id, plan, minions: spec.minions.len() })
+}
+
+/// Checks that `starter` could start the rollout `spec` at `time`.
 ///
 /// Fails with `Denied` if a permission is missing, with `NotFound` if the window or a revision does
 /// not exist, and with `Conflict` if another rollout has frozen a minion or rolled this plan back.
@@ -111,13 +131,19 @@ pub(super) fn start(
 pub(crate) fn check_start(
     index: &Index,
     time: LogicalTime,
-    actor: &Actor,
+    starter: &Starter,
     spec: &RolloutSpec,
 ) -> Result<(), CommandError> {
-    let grant = access::current_grant(index, time, actor)?;
+    let grant = workflow::grant_of(index, time, starter)?;
+    let who = starter.subject();
+    let refuse = |denied| workflow::denial(starter, denied);
     for purpose in spec.purposes() {
-        may_run(index, &grant, actor, spec, purpose)?;
+        may_run(index, &grant, &who, spec, purpose).map_err(refuse)?;
     }
+    if starter.cause().is_some() {
+        check_automatic(index, &who, spec)?;
+    }
+
     crate::machine::files::require_usable(index, &spec.revisions)?;
     crate::machine::staging::require_none_frozen(index, &spec.revisions)?;
     for step in &spec.back_to {
@@ -125,10 +151,10 @@ pub(crate) fn check_start(
     }
     if let Some(url) = &spec.request.check_url {
         let allowed = match &spec.sealed_url {
-            Some(sealed) => grant.may_request_sealed_url(&actor.name, sealed),
-            None => grant.may_request_url(&actor.name, url),
+            Some(sealed) => grant.may_request_sealed_url(&who, sealed),
+            None => grant.may_request_url(&who, url),
         };
-        allowed.map_err(CommandError::Denied)?;
+        allowed.map_err(refuse)?;
     }
 
     spec.request.check().map_err(|_| RolloutRefusal::InvalidOptions { rollout: spec.id })?;
@@ -148,19 +174,40 @@ pub(crate) fn check_start(
     }
 }
 
-/// Checks that `actor`, who has the permissions `granted`, may run the job with this `purpose` on
+/// Checks that the rollout `spec` of the rule or schedule `who` does nothing that needs an
+/// operator: passing the freeze of a restore, or choosing a staged revision.
+fn check_automatic(index: &Index, who: &str, spec: &RolloutSpec) -> Result<(), CommandError> {
+    if let Some(row) = table::freeze::of_cluster(&index.freezes) {
+        return Err(freeze::refuse_rollout(index, &row.freeze, &spec.minions));
+    }
+
+    let named_steps = spec.back_to.iter().filter(|_| spec.request.back_to.is_some());
+    let going_back = named_steps.map(|step| spec.rollback_revisions(step));
+    let mut chosen = going_back.chain([spec.revisions.clone()]);
+    if chosen.any(|revisions| !crate::machine::staging::staged_among(index, &revisions).is_empty())
+    {
+        return Err(RolloutRefusal::StagedForAutomation { starter: who.to_owned() }.into());
+    }
+    Ok(())
+}
+
+/// Checks that `who`, with the permissions `granted`, may run the job with this `purpose` on
 /// all minions of the rollout.
 fn may_run(
     index: &Index,
     granted: &Grant,
-    actor: &Actor,
+    who: &str,
     spec: &RolloutSpec,
     purpose: JobPurpose,
-) -> Result<(), CommandError> {
-    let minions = spec.minions.iter().map(|ordinal| index.names.get(&Ordinal(ordinal)));
-    let call = spec.described_call(purpose);
+) -> Result<(), Denied> {
+    let minions = || spec.minions.iter().map(|ordinal| index.names.get(&Ordinal(ordinal)));
+    let own = spec.described_call(purpose);
+    let of_patch = DescribedCall::of_patch(&own.call.function, &own.call.keywords);
 
-    granted.may_run(&actor.name, &call, minions).map_err(CommandError::Denied)
+    for call in [own].iter().chain(&of_patch) {
+        granted.may_run(who, call, minions())?;
+    }
+    Ok(())
 }
 
 /// Checks that `actor`, who has the permissions `granted`, may control the rollout `id`. That takes
@@ -171,7 +218,8 @@ pub(crate) fn may_control(
     actor: &Actor,
     id: JobId,
 ) -> Result<(), CommandError> {
-    may_run(index, granted, actor, &find(index, id)?.spec, JobPurpose::Apply)
+    let spec = &find(index, id)?.spec;
+    may_run(index, granted, &actor.name, spec, JobPurpose::Apply).map_err(CommandError::Denied)
 }
 
 /// Returns the oldest record that a new rollout may replace, or `None` if there is room anyway.
@@ -197,6 +245,13 @@ pub(crate) fn rollback_commits(index: &Index) -> impl Iterator<Item = &ObjectId>
 
     let of_steps = active.flat_map(|rollout| rollout.spec.rollback_commits());
     of_steps.chain(unconfirmed.flat_map(|rollout| rollout.spec.earlier_commits()))
+}
+
+/// Returns the oldest rollout of the rule or schedule `id` that is open or keeps minions frozen.
+pub(crate) fn unfinished_of(index: &Index, id: &AutomationId) -> Option<JobId> {
+    let all = index.automations.rollouts.values();
+    let mut own = all.filter(|rollout| rollout.automation.as_ref() == Some(id));
+    own.find(|rollout| !is_history(index, rollout)).map(|rollout| rollout.spec.id)
 }
 
 /// Returns whether `rollout` has ended and has no freeze, so that its record only informs.
@@ -300,6 +355,26 @@ pub(in crate::machine) fn pause_for_freeze(tx: &mut Transaction<'_>, id: JobId, 
         batch::withdraw_offers(tx, job.jid);
     }
     store(tx, rollout);
+}
+
+/// Pauses or resumes the rollout `id` together with its orchestration. As with a freeze, the pause
+/// never holds up a rollback, and a pause that an operator has taken over stays.
+pub(super) fn set_paused_with_parent(
+    tx: &mut Transaction<'_>,
+    id: JobId,
+    paused: bool,
+    by: &str,
+) -> Result<(), StoreError> {
+    let Some(rollout) = tx.index.automations.rollouts.get(&id) else { return Ok(()) };
+    if paused && rollout.stop.is_none() {
+        pause_for_freeze(tx, id, by);
+    } else if !paused
+        && rollout.is_paused_by_freeze
+        && let Err(ApplyError::Store(error)) = apply_control(tx, id, RolloutControl::Resume, by)
+    {
+        return Err(error);
+    }
+    Ok(())
 }
 
 /// Checks that the status of `rollout` allows `control`.

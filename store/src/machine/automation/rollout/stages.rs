@@ -18,7 +18,6 @@ use super::{announce, budget, store};
 use crate::command::Effect;
 use crate::error::StoreError;
 use crate::index::OpenJob;
-use crate::machine::automation::window;
 use crate::machine::automation::workflow::{self, CLUSTER_USER};
 use crate::machine::{Transaction, batch, freeze, job, names};
 use crate::returns::RunSummary;
@@ -297,7 +296,8 @@ fn limit_batch(
     }
 
     let skipped = lost_turns(tx, rollout, open);
-    rollout.frozen |= &skipped & budget::frozen(tx.index);
+    let frozen = budget::held_back(tx.index, rollout.has_automatic_runs());
+    rollout.frozen |= &skipped & frozen;
     skipped.iter().try_for_each(|minion| job::settle(tx, jid, Ordinal(minion), Progress::Skipped))
 }
 
@@ -308,7 +308,7 @@ fn is_batch_stopped(tx: &Transaction<'_>, rollout: &Rollout, open: &OpenJob) -> 
     }
 
     budget::exempt(rollout, open).is_some_and(|exempt| {
-        let available = exempt - budget::frozen(tx.index);
+        let available = exempt - budget::held_back(tx.index, rollout.has_automatic_runs());
         available.is_disjoint(&open.queued) && available.is_disjoint(&open.waiting)
     })
 }
@@ -316,7 +316,7 @@ fn is_batch_stopped(tx: &Transaction<'_>, rollout: &Rollout, open: &OpenJob) -> 
 /// Returns the minions that lose their turn in `open`, the current batch job of `rollout`, because
 /// they are frozen or the budget has no place for them any more.
 fn lost_turns(tx: &Transaction<'_>, rollout: &Rollout, open: &OpenJob) -> RoaringBitmap {
-    let frozen = budget::frozen(tx.index);
+    let frozen = budget::held_back(tx.index, rollout.has_automatic_runs());
     let mut minions = &open.waiting & &frozen;
     if let Some(exempt) = budget::exempt(rollout, open) {
         minions |= &open.waiting - exempt;
@@ -329,10 +329,9 @@ fn lost_turns(tx: &Transaction<'_>, rollout: &Rollout, open: &OpenJob) -> Roarin
     minions.extend((&open.waiting - &frozen).iter().take(excess));
 
     // Frozen minions wait until the others have had their turn, in case they are unfrozen by then.
-    let is_open = |name| window::is_open(tx.index, name, tx.time);
     let may_start = rollout.paused_by.is_none()
         && !open.status.paused
-        && (rollout.is_rolling_back() || rollout.spec.request.window.iter().all(is_open));
+        && (rollout.is_rolling_back() || budget::is_in_window(tx.index, rollout, tx.time));
     if may_start && open.queued.is_subset(&frozen) {
         minions.extend(open.queued.iter().take(batch::MINIONS_PER_STEP_MAX));
     }
@@ -407,7 +406,8 @@ fn finish_applying(tx: &mut Transaction<'_>, rollout: &mut Rollout) -> Result<()
     let is_untried =
         rollout.waves.get(rollout.wave).is_some_and(|wave| wave.minions.is_disjoint(&changed));
     if is_untried && rollout.remaining_in_wave().is_empty() {
-        rollout.refill_wave(&(&tx.index.accepted - budget::frozen(tx.index)));
+        let frozen = budget::held_back(tx.index, rollout.has_automatic_runs());
+        rollout.refill_wave(&(&tx.index.accepted - frozen));
     }
 
     let is_complete = rollout.remaining_in_wave().is_empty();

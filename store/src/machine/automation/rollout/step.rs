@@ -1,10 +1,11 @@
 //! The fenced steps of a rollout, which carry what the state machine cannot do or know by itself: a
-//! signed job, the minions that are offline, and the response of a URL.
+//! signed job, the minions that are offline, the response of a URL, and the health of the voters.
 
+use super::budget::{MasterTurn, master_turn};
 use super::{announce, find, stages, store};
 use crate::command::CommandError;
 use crate::machine::automation::workflow;
-use crate::machine::{ApplyError, Transaction, job};
+use crate::machine::{ApplyError, Transaction, batch, job};
 use roaring::RoaringBitmap;
 use saltern_model::automation::reaction::ActionOutcome;
 use saltern_model::automation::step::Action;
@@ -36,6 +37,9 @@ pub(in crate::machine) fn step(
         RolloutAction::Skip(minions) => skip(tx, &mut rollout, minions)?,
         RolloutAction::Lose(minions) => stages::lose(tx, &mut rollout, minions),
         RolloutAction::TimeOut(minions) => stages::time_out(tx, &mut rollout, minions),
+        RolloutAction::AdmitMasterHost => admit_master_host(tx, &rollout),
+        RolloutAction::WithdrawMasterHost => withdraw_master_host(tx, &rollout),
+        RolloutAction::SkipMasterHost => skip_master_host(tx, &mut rollout)?,
         RolloutAction::UrlChecked(_) if rollout.stage != Stage::CheckingUrl => {
             return Err(unexpected(&rollout).into());
         }
@@ -116,6 +120,38 @@ fn skip(
         job::settle(tx, jid, Ordinal(minion), Progress::Expired)?;
     }
     rollout.absent |= absent;
+    Ok(())
+}
+
+/// Gives the next master host its turn, if that is still due. The fence does not cover a window
+/// that has closed, or another rollout that was faster.
+fn admit_master_host(tx: &mut Transaction<'_>, rollout: &Rollout) {
+    if let Some(MasterTurn::Due(minion)) = master_turn(tx.index, rollout, tx.time)
+        && let Some(job) = rollout.current_job()
+    {
+        batch::give_slots(tx, job.jid, RoaringBitmap::from_iter([minion]));
+    }
+}
+
+/// Puts a master host back into the queue, if it still has not taken its turn.
+fn withdraw_master_host(tx: &mut Transaction<'_>, rollout: &Rollout) {
+    if master_turn(tx.index, rollout, tx.time) == Some(MasterTurn::Offered)
+        && let Some(job) = rollout.current_job()
+    {
+        batch::withdraw_offers(tx, job.jid);
+    }
+}
+
+/// Skips a queued master host, if the master hosts still wait for another one.
+fn skip_master_host(tx: &mut Transaction<'_>, rollout: &mut Rollout) -> Result<(), ApplyError> {
+    if let Some(MasterTurn::Behind { .. }) = master_turn(tx.index, rollout, tx.time)
+        && let Some(jid) = rollout.current_job().map(|job| job.jid)
+        && let Some(open) = tx.index.open.get(&jid)
+        && let Some(minion) = (&open.queued & &rollout.spec.master_hosts).min()
+    {
+        job::settle(tx, jid, Ordinal(minion), Progress::Skipped)?;
+        rollout.absent.insert(minion);
+    }
     Ok(())
 }
 

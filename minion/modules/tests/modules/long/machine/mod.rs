@@ -8,9 +8,14 @@ mod docker;
 mod faults;
 mod firewalld;
 mod lxc;
+mod patching;
 mod programs;
 mod virt;
 
+use super::packages::{
+    assert_version_order_matches, package_files_are_installed_and_verified,
+    packages_are_downloaded, packages_are_held_and_released,
+};
 use crate::files::sandbox::{Sandbox, with};
 use crate::system::scenarios::run_scenario;
 use crate::system::{REPOSITORY, SYSTEM_TESTS_DIR, assert_calls_return, host_handle};
@@ -21,14 +26,13 @@ use std::process::Command;
 
 /// The Debian packages that any of these tests needs on its throwaway machine. They are downloaded
 /// together, because a download has to wait until no test machine is running.
-const PACKAGES: &str = "dnf dnf-plugins-core rpm createrepo-c zypper \
-                        pacman-package-manager makepkg libarchive-tools \
+const PACKAGES: &str = "pacman-package-manager makepkg libarchive-tools \
                         apache2 npm certbot pebble sudo \
                         user-mode-linux kmod lvm2 xfsprogs dosfstools fdisk \
                         openrc python3-venv virtualenv openssh-server gnupg iptables supervisor \
                         apache2-utils ruby debconf-utils postgresql mariadb-server docker.io \
                         firewalld nftables netbase docker-compose \
-                        docker-registry busybox-static curl";
+                        docker-registry busybox-static curl needrestart unattended-upgrades";
 
 /// The marker before and after a transcript of commands in a machine's output.
 const TRANSCRIPT_MARKER: &str = "\n----- transcript -----\n";
@@ -78,6 +82,16 @@ fn on_hypervisor(scenario: impl FnOnce(&Sandbox)) {
 /// Outside the machine, this function boots one, reruns the current test in it, and asserts that
 /// the test passed.
 fn on_machine(subject: &str, os_family: &str, scenario: impl FnOnce(&Sandbox)) {
+    on_machine_with(&[], subject, os_family, scenario);
+}
+
+/// Does the same as [`on_machine`], and passes more `options` to `jepsen/salt/machine`.
+fn on_machine_with(
+    options: &[&str],
+    subject: &str,
+    os_family: &str,
+    scenario: impl FnOnce(&Sandbox),
+) {
     // Inside the machine, run the scenario against the real root directory.
     if Path::new("/machine/run").exists() {
         let mut machine = Sandbox::new(&format!("'{SYSTEM_TESTS_DIR}/prepare' {subject}"));
@@ -93,6 +107,7 @@ fn on_machine(subject: &str, os_family: &str, scenario: impl FnOnce(&Sandbox)) {
     let mut arguments: Vec<String> =
         PACKAGES.split(' ').map(|package| format!("-p{package}")).collect();
     arguments.extend([format!("-m{REPOSITORY}"), format!("-m{}:/opt/test", program.display())]);
+    arguments.extend(options.iter().copied().map(Into::into));
     arguments.extend(
         ["-x.", "/opt/test", "--nocapture", "--exact", thread.name().expect("the test")]
             .map(Into::into),
@@ -134,60 +149,6 @@ fn trigger_watch(
         .expect("the state supports watch");
     assert_eq!(report.result, Some(true), "{report:?}");
     report.changes
-}
-
-/// Checks that a package can be installed from a file with the extension `suffix`, and that
-/// `pkg_verify` reinstalls it after one of its files is deleted.
-fn package_files_are_installed_and_verified(machine: &Sandbox, suffix: &str) {
-    machine.sh(&format!("cp /srv/repo/alpha-1.0.{suffix} srv/package"));
-    let file =
-        json!({"name": "file", "sources": [{"alpha": "salt://package"}], "pkg_verify": true});
-    assert_eq!(machine.assert_converges("pkg.installed", file.clone())["alpha"]["new"], "1.0-1");
-
-    machine.sh("rm /opt/alpha");
-    machine.assert_converges("pkg.installed", file);
-    machine.sh("grep 1.0 /opt/alpha");
-    machine.assert_converges("pkg.purged", json!({"name": "alpha"}));
-}
-
-/// Checks the states for holds. `alpha` and `beta` must be installed.
-fn packages_are_held_and_released(machine: &Sandbox) {
-    let changes = machine.assert_converges("pkg.held", json!({"name": "alpha"}));
-    assert_eq!(changes["alpha"]["changes"]["new"], "hold");
-    machine.assert_in_sync("pkg.installed", json!({"name": "alpha", "hold": true}));
-
-    let changes = machine.assert_converges("pkg.held", json!({"name": "beta", "replace": true}));
-    assert_eq!(changes["alpha"]["changes"]["old"], "hold");
-    machine.assert_in_sync("pkg.unheld", json!({"name": "alpha"}));
-    machine.assert_converges("pkg.unheld", json!({"name": "any", "all": true}));
-}
-
-/// Checks that `pkg.downloaded` fetches `beta` and its dependency, and installs neither.
-fn packages_are_downloaded(machine: &Sandbox) {
-    let changes = machine.assert_converges("pkg.downloaded", json!({"name": "beta"}));
-    assert!(changes["alpha"]["new"]["2.0-1"]["path"].is_string(), "{changes}");
-    assert!(machine.call("pkg.list_downloaded")["beta"]["1.0-1"]["size"].is_number());
-    assert_eq!(machine.call("pkg.version beta"), "");
-}
-
-/// Checks that `pkg.version_cmp` agrees with `oracle` on 200 pairs of random versions. `oracle` is
-/// a shell command that prints -1, 0 or 1 for the versions `$a` and `$b`.
-fn assert_version_order_matches(machine: &Sandbox, oracle: &str) {
-    let version = |seed: u16| {
-        let bytes = *blake3::hash(&seed.to_be_bytes()).as_bytes();
-        let pieces = ["", "", "0", "1", ".1", ".02", "a", "B", "~1", "~a", "+1", ".a"];
-        let piece = |at: usize| pieces[usize::from(bytes[at]) % pieces.len()];
-        format!("1{}{}-1{}", piece(0), piece(1), piece(2))
-    };
-
-    for (a, b) in (0..200).map(|seed| (version(seed), version(seed + 1))) {
-        let expected = machine.sh(&format!("a={a} b={b}; {oracle}"));
-        assert_eq!(
-            machine.call(&format!("pkg.version_cmp {a} {b}")).to_string(),
-            expected.trim(),
-            "{a} {b}"
-        );
-    }
 }
 
 /// Checks the package states against a real apt on a throwaway machine. Of the test packages,
@@ -331,67 +292,6 @@ fn apt_trusts_a_repository_by_its_key() {
             );
             assert_eq!(machine.call("pkg.latest_version alpha"), "2.0-1");
         }
-    });
-}
-
-#[test]
-fn dnf_installs_from_a_managed_repository() {
-    test_provider("dnf", "RedHat", |machine| {
-        package_files_are_installed_and_verified(machine, "rpm");
-        machine.assert_converges("pkgrepo.absent", json!({"name": "example"}));
-        machine.assert_converges(
-            "pkgrepo.managed",
-            json!({"name": "own", "baseurl": "file:///srv/repo", "gpgcheck": 0}),
-        );
-        machine.assert_converges("pkg.installed", json!({"name": "beta", "fromrepo": "own"}));
-        packages_are_held_and_released(machine);
-
-        // A group installs its default packages, unless they are skipped.
-        machine.call("pkg.remove alpha");
-        let group = json!({"name": "Greek Letters"});
-        machine.assert_converges("pkg.group_installed", with(&group, json!({"skip": ["beta"]})));
-        assert_eq!(machine.call("pkg.version beta"), "");
-        machine.assert_converges("pkg.group_installed", group.clone());
-        machine.assert_fails(
-            "pkg.group_installed",
-            with(&group, json!({"skip": ["alpha"]})),
-            "package alpha is mandatory in the group Greek Letters; remove it from skip",
-        );
-        machine.assert_fails("pkg.group_installed", json!({"name": "a"}), "Group 'a' not found");
-
-        assert_version_order_matches(
-            machine,
-            r#"rpm --eval "%{lua:print(rpm.vercmp('$a', '$b'))}""#,
-        );
-    });
-}
-
-#[test]
-fn zypper_installs_from_a_managed_repository() {
-    test_provider("zypper", "Suse", |machine| {
-        package_files_are_installed_and_verified(machine, "rpm");
-        machine.assert_converges("pkgrepo.absent", json!({"name": "example"}));
-        let own = json!({"name": "own", "baseurl": "file:///srv/repo", "gpgcheck": false});
-        machine.assert_converges("pkgrepo.managed", with(&own, json!({"gpgautoimport": true})));
-        assert_eq!(machine.call("pkg.refresh_db"), json!({"own": true}));
-        packages_are_downloaded(machine);
-
-        machine.assert_converges("pkg.installed", json!({"name": "beta", "fromrepo": "own"}));
-        packages_are_held_and_released(machine);
-
-        // A hold may name versions, and then only the same versions release it.
-        machine.assert_converges("pkg.held", json!({"name": "alpha", "version": ">=2"}));
-        machine.assert_fails("pkg.removed", json!({"name": "alpha"}), "remove lock");
-        machine.assert_converges("pkg.held", json!({"name": "alpha", "version": "2.0-1"}));
-        machine.assert_in_sync("pkg.unheld", json!({"name": "alpha"}));
-        machine.assert_converges("pkg.unheld", json!({"name": "alpha", "version": "2.0-1"}));
-
-        assert_eq!(
-            machine.call("pkg.info_installed alpha nonesuch attr=version,license"),
-            json!({"alpha": {"version": "2.0", "license": "MIT"}})
-        );
-        machine
-            .assert_call_fails("pkg.info_installed attr=a", "attr names no attribute of a package");
     });
 }
 

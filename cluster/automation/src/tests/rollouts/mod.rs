@@ -1,5 +1,8 @@
 //! Tests of rollouts. The test plays the minions web-1 to web-8, which have the ordinals 1 to 8.
 
+mod patches;
+mod scheduled;
+
 use super::*;
 use crate::runners::{Outside, OutsideFailure};
 use saltern_api_types::ApiError;
@@ -164,7 +167,10 @@ impl Fleet {
     }
 
     async fn with(config: &Value, settings: Settings) -> Self {
-        let world = World::with_settings(config, settings);
+        Self::in_world(World::with_settings(config, settings)).await
+    }
+
+    async fn in_world(world: World) -> Self {
         for number in 3..=8 {
             world.replica.enrol(&web(number.into()), &key_of(number));
         }
@@ -993,7 +999,7 @@ async fn a_start_is_refused_with_the_reason_or_happens_once() {
     let fleet = Fleet::new().await;
     let empty = make_plan(&fleet.world, 201, &[]).await;
     for (options, expected) in [
-        (json!({ "plan": empty }), "no accepted minion has returned for plan"),
+        (json!({ "plan": empty }), "no accepted minion has a usable result for plan"),
         (json!({ "back_to": "0202" }), "has the same files as the plan, so going back"),
         (json!({ "back_to": "ffff" }), "has no revision"),
         (json!({ "back_to": "previous" }), "has no revision \"previous\""),
