@@ -27,7 +27,8 @@ pub(super) fn cost_of(call: &PackageCall) -> u32 {
     if call.has_lists() { COST_WITH_LISTS } else { COST }
 }
 
-/// Compares the caller's report with the stored one, or replaces that.
+/// Stores the caller's report, if `call.replaces` names the stored version. Without `replaces`, it
+/// only tells the caller how its report differs from the stored one.
 ///
 /// Fails with `Invalid` if the report is refused, with `Busy` if the stored one is less than a
 /// minute old, and with another `CallError` if the cluster cannot write now.

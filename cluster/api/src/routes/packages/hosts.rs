@@ -217,7 +217,8 @@ impl Fleet {
         groups
     }
 
-    /// Returns the minions by the status that a package with `update` would have on them.
+    /// Groups the ordinals of the minions by the status of a package whose pending update is
+    /// `update`. That status also depends on the host, which may be offline or need a reboot.
     fn split_by_status(
         &self,
         update: Option<&PackageUpdate>,

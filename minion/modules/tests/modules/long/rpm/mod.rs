@@ -40,7 +40,7 @@ struct Root {
 }
 
 impl Root {
-    /// Returns the value for this host's package manager.
+    /// Returns `for_dnf` if this host uses dnf, and `for_zypper` if it uses zypper.
     fn pick<T>(&self, for_dnf: T, for_zypper: T) -> T {
         match self.manager {
             Manager::Dnf => for_dnf,
