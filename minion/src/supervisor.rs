@@ -161,7 +161,7 @@ impl Executor for SupervisedExecutor {
 
     fn packages(&self, config: &Config) -> Option<Arc<dyn PackageSource>> {
         let settings = config.states.clone();
-        Some(Arc::new(SystemPackages { settings, location: self.location()? }))
+        Some(Arc::new(SystemPackages::new(settings, self.location()?)))
     }
 
     fn mask(&self, value: &mut saltern_wire::Value) {

@@ -88,6 +88,9 @@ pub struct ReturnSummary {
     /// Whether the return is that of a disabled highstate.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_disabled: bool,
+    /// Whether the return is that of a state run that was refused, and has changed nothing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_run_refused: bool,
     /// The size in bytes to which the return expands, if it is a packed state run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expanded: Option<u64>,
@@ -399,6 +402,7 @@ pub(crate) fn decode_opaque_summary(
         success: outcome.head.success,
         is_left_out: outcome.head.looks_left_out(),
         is_disabled: is_disabled_highstate(&outcome.head.value),
+        is_run_refused: needs.watched.is_some() && outcome.is_refused_without_changes(),
         expanded: outcome.states.is_some().then(|| expanded_bytes(body) as u64),
         run_ms: run.is_some().then_some(outcome.head.duration_ms),
         run: run.map(Box::new),

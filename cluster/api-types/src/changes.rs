@@ -60,6 +60,9 @@ pub struct JobChanges {
     /// The minions that say in their patch plan that they also run a master.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub master_hosts: Vec<MinionId>,
+    /// The minions that would refuse to apply their plan, because they are in test or shadow mode.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dry_run_only: Vec<MinionId>,
     /// The minions that have not returned.
     pub missing: Vec<MissingMinion>,
     /// Conditions that affect the job or its plan, such as minions that are frozen now, and the
@@ -192,9 +195,13 @@ impl JobChanges {
         self.changes.retain_mut(|change| narrow(&mut change.minions));
         self.leftovers.retain_mut(|leftover| narrow(&mut leftover.minions));
         self.missing.retain(|missing| kept.contains(&missing.minion));
-        for minions in
-            [&mut self.unchanged, &mut self.applied_before, &mut self.stock, &mut self.master_hosts]
-        {
+        for minions in [
+            &mut self.unchanged,
+            &mut self.applied_before,
+            &mut self.stock,
+            &mut self.master_hosts,
+            &mut self.dry_run_only,
+        ] {
             narrow(minions);
         }
         for by_text in

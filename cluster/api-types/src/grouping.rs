@@ -12,10 +12,10 @@ use saltern_model::freeze::name_some;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::job::Outcome;
-use saltern_wire::patch::{PATCHED_TAG, RUNS_MASTER_KEY};
+use saltern_wire::patch::{PATCHED, PATCHED_TAG, RUNS_MASTER_KEY};
 use saltern_wire::plan::Leftover;
 use saltern_wire::plan::{
-    APPLIED_BY_KEY, ChangeCause, FAULTY_KEY, LEFTOVERS_KEY, RUN_WARNINGS_KEY,
+    APPLIED_BY_KEY, ChangeCause, DRY_RUN_ONLY_KEY, FAULTY_KEY, LEFTOVERS_KEY, RUN_WARNINGS_KEY,
 };
 use saltern_wire::stale::{STALE_KEY, Staleness};
 use saltern_wire::state_run::{HIGHSTATE_DISABLED, StateRunVerdict, StateStatus, tagged_entries};
@@ -35,12 +35,25 @@ pub const PATCH_BYTES_MAX: usize = 400 << 10;
 /// The error of a minion whose return exceeds [`PATCH_BYTES_MAX`].
 pub const PATCH_TOO_LARGE: &str = "this minion has too many updates; select some with --package";
 
+/// The maximum size of one minion's return for any plan. One return thus cannot fill a summary.
+const PLAN_BYTES_MAX: usize = DISTINCT_BYTES_MAX / 4;
+
+/// The error of a minion whose return exceeds [`PLAN_BYTES_MAX`].
+const PLAN_TOO_LARGE: &str = "this minion's plan is too large; plan fewer SLS files at a time";
+
 /// The maximum number of characters shown of a return that contains no state results.
 const ERROR_CHARS_MAX: usize = 4000;
 
 /// The maximum number of states in a return that is parsed as state results. A parsed state takes
 /// far more memory than it does in the return.
 const STATES_MAX: usize = 50_000;
+
+/// The maximum number of faulty states, and of unsupported checks, that a brief summary names for
+/// one minion.
+const BRIEF_NAMES_MAX: usize = 10;
+
+/// The maximum length of each of those names, in characters.
+const BRIEF_NAME_CHARS_MAX: usize = 200;
 
 /// The maximum number of distinct warnings of minions that a summary shows.
 const WARNINGS_MAX: usize = 200;
@@ -54,6 +67,10 @@ const AFTER_UNDO: &str = "an undo does not change the state tree, so these minio
 #[derive(Debug)]
 pub struct ChangesBuilder {
     changes: JobChanges,
+    /// Whether each return is limited to [`PLAN_BYTES_MAX`].
+    is_plan: bool,
+    /// Whether the summary omits what the states would change.
+    is_brief: bool,
     /// The distinct results.
     distinct: EqualChanges,
     /// The distinct updates of a patch run.
@@ -103,6 +120,17 @@ pub fn parse_leftovers(value: &Value) -> Vec<Leftover> {
     items.take(STATES_MAX).filter_map(|item| serde_json::from_value(item.clone()).ok()).collect()
 }
 
+/// Returns whether the plan `value` of `minion` is too large to be shown, and thus to be applied.
+pub fn is_plan_too_large(minion: &MinionId, value: &Value) -> bool {
+    // A summary may repeat the minion's id for each state, command and leftover.
+    let states = || value.as_object().into_iter().flat_map(|states| states.values());
+    let fields = states().filter_map(Value::as_object).flat_map(|entry| entry.values());
+    let items: usize = fields.filter_map(Value::as_array).map(Vec::len).sum();
+    let id_bytes = (states().count() + items) * minion.as_str().len();
+
+    value.to_string().len() + id_bytes > PLAN_BYTES_MAX
+}
+
 impl ChangesBuilder {
     /// Starts an empty summary of the job `jid`.
     pub fn new(jid: JobId, revisions: Revisions, notices: Vec<String>) -> Self {
@@ -123,10 +151,13 @@ impl ChangesBuilder {
             stock: Default::default(),
             unsupported_checks: Default::default(),
             master_hosts: Default::default(),
+            dry_run_only: Default::default(),
             missing: Default::default(),
         };
         Self {
             changes,
+            is_plan: false,
+            is_brief: false,
             distinct: EqualChanges::default(),
             updates: EqualUpdates::default(),
             leftovers: BTreeMap::new(),
@@ -137,9 +168,20 @@ impl ChangesBuilder {
         }
     }
 
+    /// Makes this the summary of a plan that the masters can apply.
+    pub fn mark_as_plan(&mut self) {
+        self.is_plan = true;
+    }
+
     /// Makes this the summary of a patch run, or of its plan.
     pub fn mark_as_patch(&mut self) {
         self.changes.is_patch = true;
+    }
+
+    /// Makes the summary tell only which minions change or fail. It then takes a few KiB for each
+    /// minion, whatever that has returned.
+    pub fn make_brief(&mut self) {
+        self.is_brief = true;
     }
 
     /// Returns the approximate size of the summary so far, in bytes.
@@ -169,6 +211,10 @@ impl ChangesBuilder {
         // One minion must not make the plan too large to be rolled out to the others.
         if self.changes.is_patch && outcome.value.to_string().len() > PATCH_BYTES_MAX {
             self.bytes += list_under(&mut self.changes.errors, PATCH_TOO_LARGE.into(), minion);
+            return;
+        }
+        if self.is_plan && is_plan_too_large(minion, &outcome.value) {
+            self.bytes += list_under(&mut self.changes.errors, PLAN_TOO_LARGE.into(), minion);
             return;
         }
 
@@ -201,23 +247,32 @@ impl ChangesBuilder {
             self.changes.master_hosts.push(minion.clone());
         }
 
+        let mut entries = outcome.value.as_object().into_iter().flat_map(|states| states.values());
+        if entries.any(|entry| entry[DRY_RUN_ONLY_KEY] == true) {
+            self.changes.dry_run_only.push(minion.clone());
+        }
+
+        let details_max = if self.is_brief { 0 } else { STATES_MAX };
+        let (names_max, chars_max) = self.name_limits();
+
         // Collect the commands that the minion's templates and states ran.
         let entries = outcome.value.as_object().into_iter().flat_map(|states| states.values());
         let lists =
             entries.flat_map(|entry| [&entry["__template_commands__"], &entry["__commands__"]]);
-        for command in lists.filter_map(Value::as_array).flatten().take(STATES_MAX) {
+        for command in lists.filter_map(Value::as_array).flatten().take(details_max) {
             self.bytes += list_under(&mut self.changes.commands, value_to_text(command), minion);
         }
 
         let mut entries = outcome.value.as_object().into_iter().flat_map(|states| states.values());
         if let Some(checks) = entries.find_map(|entry| entry[STOCK_KEY].as_array()) {
             self.changes.stock.push(minion.clone());
-            for path in checks.iter().take(STATES_MAX).map(value_to_text) {
+            for path in checks.iter().take(names_max).map(value_to_text) {
+                let path = format!("{path:.chars_max$}");
                 self.bytes += list_under(&mut self.changes.unsupported_checks, path, minion);
             }
         }
 
-        for leftover in parse_leftovers(&outcome.value) {
+        for leftover in parse_leftovers(&outcome.value).into_iter().take(details_max) {
             let minions = self.leftovers.entry(leftover).or_insert_with_key(|leftover| {
                 self.bytes += json!(leftover).to_string().len();
                 Vec::new()
@@ -244,6 +299,11 @@ impl ChangesBuilder {
             }
         }
 
+        if self.is_brief {
+            self.add_briefly(minion, states);
+            return;
+        }
+
         // Merge every state that is not unchanged with the equal results of other minions.
         for (position, state) in states.into_iter().enumerate() {
             if self.changes.is_patch && position == 0 && state.patched_packages().is_some() {
@@ -251,6 +311,40 @@ impl ChangesBuilder {
             } else if state.status != StateStatus::Unchanged {
                 self.bytes += self.distinct.add(minion, position, state);
             }
+        }
+    }
+
+    /// Adds one entry without texts for each status among the `states` of `minion`. Updates of
+    /// packages get entries of their own.
+    fn add_briefly(&mut self, minion: &MinionId, states: Vec<StateSummary>) {
+        let mut added = Vec::new();
+        for state in states.into_iter().filter(|state| state.status != StateStatus::Unchanged) {
+            let function = if state.function == PATCHED { PATCHED } else { "" };
+            if added.contains(&(function, state.status)) {
+                continue;
+            }
+            added.push((function, state.status));
+
+            let brief = StateSummary {
+                id: String::new(),
+                function: function.into(),
+                name: String::new(),
+                source: String::new(),
+                comment: String::new(),
+                changes: json!({}),
+                irreversible: None,
+                ..state
+            };
+            self.bytes += self.distinct.add(minion, 0, brief);
+        }
+    }
+
+    /// Returns the maximum number and length of the names in a list of one minion's problems.
+    fn name_limits(&self) -> (usize, usize) {
+        if self.is_brief {
+            (BRIEF_NAMES_MAX, BRIEF_NAME_CHARS_MAX)
+        } else {
+            (STATES_MAX, ERROR_CHARS_MAX)
         }
     }
 
@@ -270,9 +364,10 @@ impl ChangesBuilder {
             }
         }
 
-        for entry in entries().filter(|entry| entry[FAULTY_KEY] == true) {
+        let (names_max, chars_max) = self.name_limits();
+        for entry in entries().filter(|entry| entry[FAULTY_KEY] == true).take(names_max) {
             let [id, source] = ["__id__", "__source__"].map(|key| value_to_text(&entry[key]));
-            let state = format!("'{id:.ERROR_CHARS_MAX$}' ({source:.ERROR_CHARS_MAX$})");
+            let state = format!("'{id:.chars_max$}' ({source:.chars_max$})");
             self.bytes += list_under(&mut self.changes.faulty, state, minion);
         }
     }
@@ -309,7 +404,7 @@ impl ChangesBuilder {
                 name_some(&self.changes.stock)
             ));
         }
-        if !self.changes.unsupported_checks.is_empty() {
+        if !self.is_brief && !self.changes.unsupported_checks.is_empty() {
             self.changes.notices.push(format!(
                 "this plan cannot be applied in waves, because stock minions cannot run the health \
                  checks in {}; to use waves, plan for only the native minions with -G \

@@ -10,7 +10,7 @@ use saltern_api_types::changes::JobChanges;
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_consensus::handle::ProposeRequest;
 use saltern_delivery::watch::{ViewError, changes};
-use saltern_model::access::{Actor, Grant, ReadScope};
+use saltern_model::access::{Actor, Grant};
 use saltern_model::automation::reaction::ActionOutcome;
 use saltern_model::automation::workflow::Starter;
 use saltern_model::freeze::name_some;
@@ -159,6 +159,7 @@ pub(crate) async fn draft(
 
     let (master_hosts, master_notice) =
         place_master_hosts(context, &plan.job, &report, &mut ordered)?;
+    let up_to_date = remove_up_to_date(tables, &report, &mut ordered);
 
     let count = ordered.len() as u64;
     let mut rest = ordered.iter().copied();
@@ -195,8 +196,8 @@ pub(crate) async fn draft(
         revisions,
         by_admin: plan.job.by_admin,
         back_to: Vec::new(),
-        minions: plan.expected.clone(),
-        unguarded,
+        minions: &plan.expected - &up_to_date,
+        unguarded: unguarded - &up_to_date,
         master_hosts,
         earlier_runs: Vec::new(),
         excerpt: RolloutExcerpt::default(),
@@ -251,8 +252,42 @@ pub(crate) fn without_usable_plan<'a>(
     let is_stock = |id| tables.ordinal_of(id).is_some_and(|ordinal| tables.is_stock(ordinal));
     let mut minions = report.failed_minions();
     minions.extend(report.faulty.values().flatten());
+    minions.extend(&report.dry_run_only);
     minions.extend(report.stock.iter().filter(|id| !is_stock(*id)));
     minions
+}
+
+/// Returns the stock minions in the plan `report` for whose health checks [`check_stock_minions`]
+/// would refuse `request`.
+pub(crate) fn uncheckable_stock_minions<'a>(
+    tables: &Tables,
+    request: &RolloutRequest,
+    report: &'a JobChanges,
+) -> BTreeSet<&'a MinionId> {
+    let mut minions: BTreeSet<&MinionId> = report.unsupported_checks.values().flatten().collect();
+    if request.healthy_for_ms > 0 {
+        minions.extend(&report.stock);
+    }
+
+    minions.retain(|id| tables.ordinal_of(id).is_some_and(|ordinal| tables.is_stock(ordinal)));
+    minions
+}
+
+/// Removes the hosts with neither updates nor a reboot from `ordered`, if `report` is a patch plan
+/// that changes any other of them. A wave of such hosts would test nothing. Returns their ordinals.
+fn remove_up_to_date(
+    tables: &Tables,
+    report: &JobChanges,
+    ordered: &mut Vec<u32>,
+) -> RoaringBitmap {
+    let unchanged = report.unchanged.iter().filter_map(|id| tables.ordinal_of(id));
+    let unchanged: RoaringBitmap = unchanged.map(|ordinal| ordinal.0).collect();
+    if !report.is_patch || ordered.iter().all(|minion| unchanged.contains(*minion)) {
+        return RoaringBitmap::new();
+    }
+
+    ordered.retain(|minion| !unchanged.contains(*minion));
+    unchanged
 }
 
 /// Moves the minions that run masters to the end of `ordered`, if `plan` is a patch plan that
@@ -401,7 +436,7 @@ pub(crate) async fn read_plan(
 ) -> Result<Option<JobChanges>, ApiError> {
     let tables = Arc::clone(context.replica.tables());
     let presence = context.presence.clone();
-    let read = move || changes::changes(&tables, &presence, plan, &ReadScope::default());
+    let read = move || changes::brief_changes(&tables, &presence, plan);
 
     context.jobs.matching().run(who, read).await?.map_err(|error| match error {
         ViewError::Store(error) => error.into(),

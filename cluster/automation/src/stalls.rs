@@ -38,7 +38,7 @@ use saltern_model::rollout::{Rollout, RolloutWait};
 use saltern_store::Tables;
 use saltern_store::view::{MasterTurn, UnfinishedJob};
 use saltern_wire::runner::catalog::starts_rollout;
-use saltern_wire::{JobId, LogIndex, LogicalTime, Ordinal, cast};
+use saltern_wire::{JobId, LogicalTime, Ordinal, cast};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -494,7 +494,7 @@ impl Search<'_> {
                 let since = progress.map(|(_, since)| since).fold(rollout.since, Ord::max);
 
                 let is_stalled = self.now.since(since) >= VOTER_OUTAGE_MAX
-                    && !self.context.replica.can_lose_voter(LogIndex(0));
+                    && !self.context.replica.can_lose_voter(None);
                 is_stalled.then(|| Obstacle {
                     since,
                     waits_for: RolloutWait::Voters.to_string(),

@@ -71,6 +71,7 @@ pub(super) fn plan(notice: &str) -> JobChanges {
         stock: Vec::new(),
         unsupported_checks: BTreeMap::new(),
         master_hosts: Vec::new(),
+        dry_run_only: Vec::new(),
         missing: vec![MissingMinion::new(minion("web-2"), Progress::Waiting, String::new())],
         notices: vec![notice.to_owned()],
     }

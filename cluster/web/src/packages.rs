@@ -217,8 +217,8 @@ pub(super) fn statuses(filter: &Filter, page: &PatchStatusPage) -> Markup {
             tr {
                 th scope="row" { (packages_link(&minion.id, minion.id.as_str())) }
                 td { (status_badge(minion.status)) }
-                td class="wide" { (count_text(minion.update_count())) }
-                td class="wide" { (count_text(minion.security_count())) }
+                td class="wide" { (count_text(minion.updates)) }
+                td class="wide" { (count_text(minion.security_updates)) }
                 td class="nowrap" { (age_text(minion.age_seconds)) }
                 td class="wide names" { (prose(truncate(&minion.details(), DETAILS_CHARS_MAX))) }
             }

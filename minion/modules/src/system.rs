@@ -9,6 +9,7 @@ use crate::{
     HostMut, StateFunction, StateResult, parameters,
 };
 use jiff::fmt::strtime;
+use saltern_wire::patch::REBOOT_TIMEOUT_DEFAULT;
 use serde_json::json;
 use std::cell::Cell;
 use std::time::Duration;
@@ -19,9 +20,6 @@ pub const REBOOT_STATE: &str = "system.reboot";
 /// The hidden argument that is true if a reboot state has `watch` or `listen`, and therefore only
 /// reacts to changes.
 pub const REACTS_ONLY_ARGUMENT: &str = "__reacts_only__";
-
-/// The default time that a host may take to reboot. A server's firmware alone can need ten minutes.
-const REBOOT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(1800);
 
 /// The longest time that a host may take to reboot. No other state run starts meanwhile.
 const REBOOT_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);

@@ -94,8 +94,7 @@ impl AgentCore {
         let now = Moment::of(self.io.clock.as_ref());
 
         watch.next_check = Some(now.monotonic + CHECK_INTERVAL);
-        let is_complete = report.as_ref().is_ok_and(|report| report.updates.is_some());
-        watch.watcher.handle_collected(is_complete, now.wall_ms);
+        watch.watcher.handle_collected(report.as_ref().ok(), now.wall_ms);
         if has_refreshed {
             watch.watcher.handle_refreshed(now.wall_ms);
             watch.save_plan(&self.dir);

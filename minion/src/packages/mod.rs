@@ -42,11 +42,20 @@ pub trait PackageSource: Send + Sync + 'static {
 
 /// The packages of the real host.
 pub(crate) struct SystemPackages {
-    pub(crate) settings: StateSettings,
-    pub(crate) location: RunLocation,
+    settings: StateSettings,
+    location: RunLocation,
 }
 
 impl SystemPackages {
+    /// Creates the source, and makes this process use the cache directory of `settings`. That has
+    /// the record of refreshes, which fingerprints and listings read without the state engine.
+    pub(crate) fn new(settings: StateSettings, location: RunLocation) -> Self {
+        if let Some(dir) = &settings.cache_dir {
+            modules::host::set_cache_dir(dir);
+        }
+        Self { settings, location }
+    }
+
     /// Returns the directory that jobs and patch runs treat as `/`, if it is another one.
     fn state_root(&self) -> Option<&str> {
         self.settings.options.get("state_root").and_then(Value::as_str)
@@ -121,6 +130,20 @@ mod tests {
             without_url_details(message),
             "cannot get https://a.test or http://b.test:81 now"
         );
+    }
+
+    #[test]
+    fn the_record_of_refreshes_is_watched_in_the_cache_directory_of_a_login() {
+        let dir = tempfile::tempdir().unwrap();
+        let settings =
+            StateSettings { cache_dir: Some(dir.path().into()), ..StateSettings::default() };
+        let source = SystemPackages::new(settings, RunLocation::local(dir.path().into()));
+        let grains = Map::from_iter([("os_family".into(), "Debian".into())]);
+        let before = source.fingerprint(&grains);
+
+        std::fs::write(dir.path().join("package-refresh.json"), "{}").unwrap();
+
+        assert_ne!(source.fingerprint(&grains), before);
     }
 
     #[test]

@@ -6,6 +6,7 @@
 
 use saltern_wire::MinionId;
 use saltern_wire::codec::Encoded;
+use saltern_wire::packages::PackageReport;
 use serde::{Deserialize, Serialize};
 
 const HOUR_MS: u64 = 3600 * 1000;
@@ -54,6 +55,8 @@ pub(crate) struct Watcher {
     waited_checks: u32,
     /// The number of collections in a row that have given no complete report.
     failures: u8,
+    /// Whether the last collection was incomplete or had an error.
+    had_problem: bool,
 }
 
 impl Encoded for RefreshPlan {
@@ -71,6 +74,7 @@ impl Watcher {
             collected: None,
             waited_checks: 0,
             failures: 0,
+            had_problem: false,
         }
     }
 
@@ -111,13 +115,17 @@ impl Watcher {
         Some(Collection::Refresh)
     }
 
-    /// Records whether the collection has given a complete report, at the Unix time `now_ms`.
-    pub(crate) fn handle_collected(&mut self, has_report: bool, now_ms: u64) {
-        // The index may have been deleted, as by `dnf clean all`.
-        if !has_report && self.failures == 0 && self.plan.failures == 0 {
+    /// Records the `report` of a collection, if it has given one, at the Unix time `now_ms`.
+    pub(crate) fn handle_collected(&mut self, report: Option<&PackageReport>, now_ms: u64) {
+        let is_complete = report.is_some_and(|report| report.updates.is_some());
+        let has_problem = !is_complete || report.is_some_and(|report| report.error.is_some());
+
+        // The index may have been deleted, as by `dnf clean all`, or a state's refresh has failed.
+        if has_problem && !self.had_problem && self.plan.failures == 0 {
             self.plan.due_ms = self.plan.due_ms.min(self.next_turn(now_ms, SOON_MS));
         }
-        self.failures = if has_report { 0 } else { self.failures.saturating_add(1) };
+        self.had_problem = has_problem;
+        self.failures = if is_complete { 0 } else { self.failures.saturating_add(1) };
     }
 
     /// Records that a refresh has succeeded at the Unix time `now_ms`.
@@ -149,12 +157,17 @@ mod tests {
         Watcher::new(&MinionId::new("web-1").unwrap(), plan, may_refresh)
     }
 
+    fn report(error: Option<&str>) -> PackageReport {
+        let error = error.map(str::to_owned);
+        PackageReport { updates: Some(Vec::new()), error, ..PackageReport::default() }
+    }
+
     /// Checks unchanged files every ten seconds in `period`, and returns the work that was started.
     fn run(watcher: &mut Watcher, period: std::ops::Range<u64>, works: bool) -> Vec<Collection> {
         let mut started = Vec::new();
         for now_ms in period.step_by(10_000) {
             let Some(collection) = watcher.handle_check(1, now_ms) else { continue };
-            watcher.handle_collected(works, now_ms);
+            watcher.handle_collected(works.then(|| report(None)).as_ref(), now_ms);
             if collection == Refresh && works {
                 watcher.handle_refreshed(now_ms);
             }
@@ -193,6 +206,20 @@ mod tests {
         let turn = listing.daily_plan(START_MS);
         let before_turn = turn.due_ms - 23 * HOUR_MS..turn.due_ms;
         assert_eq!(refreshes(&run(&mut watcher(turn, true), before_turn, false)), 4);
+    }
+
+    #[test]
+    fn a_failed_refresh_of_a_state_is_repeated_soon_if_the_host_may_refresh() {
+        for may_refresh in [true, false] {
+            let plan = watcher(RefreshPlan::default(), true).daily_plan(START_MS);
+            let now_ms = plan.due_ms - 23 * HOUR_MS;
+            let mut watcher = watcher(plan, may_refresh);
+
+            watcher.handle_collected(Some(&report(Some("unreachable"))), now_ms);
+
+            let started = run(&mut watcher, now_ms..now_ms + 2 * SOON_MS, true);
+            assert_eq!(refreshes(&started), usize::from(may_refresh));
+        }
     }
 
     #[test]

@@ -71,6 +71,7 @@ fn report_of(id: &str) -> PackageReport {
                 architecture: "amd64".into(),
                 version: version(2),
                 is_security: Some(upstream.is_multiple_of(3)),
+                successor: None,
             });
         }
         report.installed.push(InstalledPackage {

@@ -10,6 +10,7 @@ use crate::plan::{APPLY_PLAN, PLAN};
 use crate::{Map, Value, catalog};
 use serde::{Deserialize, Serialize};
 use std::str::FromStr;
+use std::time::Duration;
 
 /// The keyword argument of a plan that makes it a patch run. Its value is a [`PatchScope`].
 pub const PATCH_KEYWORD: &str = "patch";
@@ -25,6 +26,9 @@ pub const PATCHED: &str = "pkg.patched";
 
 /// The state that reboots the host afterwards.
 pub const REBOOT: &str = "system.reboot";
+
+/// The default time that a host may take to reboot. A server's firmware alone can need ten minutes.
+pub const REBOOT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(1800);
 
 /// The ID of both states of a patch run.
 pub const STATE_ID: &str = "patch";

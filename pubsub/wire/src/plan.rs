@@ -73,6 +73,10 @@ pub const RUN_WARNINGS_KEY: &str = "__run_warnings__";
 /// for example because its source is missing. Its value is `true`.
 pub const FAULTY_KEY: &str = "__faulty__";
 
+/// The key that marks the first state in the return of `state.plan` if the minion is in test mode
+/// or shadow mode, and so would refuse to apply the plan. Its value is `true`.
+pub const DRY_RUN_ONLY_KEY: &str = "__dry_run_only__";
+
 /// The key that marks a state in the return of `state.apply_plan` that was not applied because the
 /// plan does not allow its change. Its value is `true`. Other states do not have the key.
 pub const REFUSED_KEY: &str = "__refused__";

@@ -5,6 +5,7 @@
 
 use crate::freeze::{Blocks, Freeze};
 use crate::job::{Outcome, OutcomeKind, Unexpanded};
+use crate::patch::PATCHED_TAG;
 use crate::plan::{APPLIED_BY_KEY, ChangeCause, REFUSED_KEY};
 use crate::undo::{UNDONE_TAG, count_not_undone};
 use crate::{LEFT_OUT, MinionId, Value, catalog};
@@ -159,6 +160,29 @@ impl Unexpanded<Outcome> {
         entry.and_then(count_not_undone) == Some(0)
     }
 
+    /// Returns whether the minion has refused the run or some of its states, and reports no change.
+    /// A patch run refuses its updates by failing their state.
+    pub fn is_refused_without_changes(&self) -> bool {
+        if self.head.success {
+            return false;
+        }
+
+        let entries: Vec<(&str, &Value)> = match &self.states {
+            Some(states) => states.shapes().collect(),
+            None => tagged_entries(&self.head.value).into_iter().flatten().collect(),
+        };
+        let mut is_refused = self.was_not_attempted();
+        for (tag, entry) in entries {
+            if entry[REFUSED_KEY] == true {
+                is_refused = true;
+            } else if has_applied_change(entry) {
+                return false;
+            }
+            is_refused |= tag == PATCHED_TAG && fails_run(entry);
+        }
+        is_refused
+    }
+
     /// Returns [`was_not_attempted`] for the complete outcome.
     pub fn was_not_attempted(&self) -> bool {
         let first_state = self.states.as_ref().and_then(|states| states.shapes().next());
@@ -184,10 +208,12 @@ pub fn tagged_entries(value: &Value) -> Option<impl Iterator<Item = (&str, &Valu
 /// Returns whether the return `value` shows a change that a state has made. A minion in test mode
 /// reports changes without a result, and has not made them.
 pub fn shows_applied_change(value: &Value) -> bool {
-    tagged_entries(value).into_iter().flatten().any(|(_, entry)| {
-        !entry["result"].is_null()
-            && entry["changes"].as_object().is_some_and(|changes| !changes.is_empty())
-    })
+    tagged_entries(value).into_iter().flatten().any(|(_, entry)| has_applied_change(entry))
+}
+
+fn has_applied_change(entry: &Value) -> bool {
+    !entry["result"].is_null()
+        && entry["changes"].as_object().is_some_and(|changes| !changes.is_empty())
 }
 
 /// Returns whether `value` is the result of one state without a tag, as `state.low` returns it.

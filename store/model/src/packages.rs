@@ -46,7 +46,7 @@ pub struct PackageSummary {
 }
 
 /// The numbers of a host's pending updates.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateCounts {
     /// The number of all updates.
     pub total: u32,
@@ -139,8 +139,18 @@ impl PackageSummary {
     }
 
     /// Returns whether the host had security updates when it last listed them, however long ago.
+    /// Turning the inventory off ends this condition, because no report could.
     pub fn has_security_updates(&self) -> bool {
-        self.updates.is_some_and(|updates| updates.security > 0)
+        !self.is_disabled() && self.updates.is_some_and(|updates| updates.security > 0)
+    }
+
+    /// Returns whether the host needed a reboot at its last report, unless its inventory is off.
+    pub fn awaits_reboot(&self) -> bool {
+        !self.is_disabled() && self.needs_reboot
+    }
+
+    fn is_disabled(&self) -> bool {
+        self.problem == Some(InventoryProblem::Disabled)
     }
 
     fn known_status(

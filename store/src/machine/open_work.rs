@@ -27,6 +27,7 @@ use saltern_wire::fetch::{Revisions, environment_parameter, names_environment};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::job::Job;
 use saltern_wire::plan::{APPLY_PLAN, PLAN};
+use saltern_wire::runner::catalog::starts_rollout;
 use saltern_wire::state_call::{RunMode, Selection};
 use saltern_wire::{JobId, LogicalTime, Value};
 
@@ -104,16 +105,16 @@ fn kind_of(open: &OpenJob) -> WorkKind {
     }
 }
 
-/// Pauses the orchestration `jid`, which has just been started at `revisions`, if a rollback has
+/// Pauses the orchestration `jid`, which has just been started for `request`, if a rollback has
 /// overtaken it on its way into the log.
 ///
 /// Fails only on a storage error.
 pub(super) fn pause_orchestration_if_overtaken(
     tx: &mut Transaction<'_>,
     jid: JobId,
-    revisions: &Revisions,
+    request: &OrchestrationRequest,
 ) -> Result<(), StoreError> {
-    pause_late_work(tx, jid, WorkKind::Orchestration, |unwanted| unwanted.reach(revisions, None))
+    pause_late_work(tx, jid, WorkKind::Orchestration, |unwanted| unwanted.reach_of_request(request))
 }
 
 /// Pauses the new work `jid` if the rollback of a frozen environment would have paused it, had it
@@ -151,7 +152,7 @@ fn pause_one(tx: &mut Transaction<'_>, work: OpenWork, by: &str) -> Result<(), S
         }
         WorkKind::Orchestration => workflow::set_paused(tx, work.jid, true, by),
         WorkKind::Rollout => {
-            rollout::pause_for_freeze(tx, work.jid, by);
+            rollout::pause_indirectly(tx, work.jid, by);
             return Ok(());
         }
         WorkKind::RuleJob => {
@@ -295,8 +296,7 @@ impl Unwanted<'_> {
         self.reach(revisions.filter(|_| job.function != PLAN)?, selected)
     }
 
-    /// Returns how a later step of the orchestration `jid` may use an unwanted revision. Its
-    /// steps are not known in advance, and each may name any environment.
+    /// Returns how a later step of the orchestration `jid` may use an unwanted revision.
     fn reach_of_orchestration(
         &self,
         read: &impl Read,
@@ -309,7 +309,15 @@ impl Unwanted<'_> {
 
         let request = table::orchestration::get::<OrchestrationRequest>(read, jid, 0);
         Ok(absent_if_bad(request)?
-            .map_or(Some(self.default_reach()), |request| self.reach(&request.revisions, None)))
+            .map_or(Some(self.default_reach()), |request| self.reach_of_request(&request)))
+    }
+
+    /// Returns how the orchestration of `request` may use an unwanted revision. Unless it only
+    /// makes a plan and rolls it out, its steps are unknown, and each may name any environment.
+    fn reach_of_request(&self, request: &OrchestrationRequest) -> Option<Reach> {
+        let call = &request.call;
+        let selected = call.keywords.get(environment_parameter(self.tree));
+        self.reach(&request.revisions, selected.filter(|_| starts_rollout(&call.function)))
     }
 
     /// Returns how further minions may apply the plan of `record` with an unwanted revision.

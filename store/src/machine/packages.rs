@@ -172,7 +172,7 @@ fn announce_conditions(
     let Some(minion) = tx.index.names.get(&ordinal) else { return };
     for (condition, was_active, is_active) in [
         ("security_updates", old.has_security_updates(), new.has_security_updates()),
-        ("reboot_needed", old.needs_reboot, new.needs_reboot),
+        ("reboot_needed", old.awaits_reboot(), new.awaits_reboot()),
     ] {
         if was_active == is_active {
             continue;

@@ -311,6 +311,10 @@ fn record_complete_return(
     if let Some(run) = run.filter(|run| run.is_undone) {
         super::automation::rollout::record_undone(tx, jid, ordinal, run);
     }
+    let is_run_refused = summary.as_ref().is_ok_and(|summary| summary.is_run_refused);
+    if is_run_refused || had_refused {
+        super::automation::rollout::record_refused(tx, jid, ordinal, is_run_refused);
+    }
 
     let progress =
         if is_left_out(tx, jid, summary)? { Progress::LeftOut } else { progress_of(summary) };

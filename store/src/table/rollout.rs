@@ -29,7 +29,8 @@ impl Encoded for RolloutRow {
 /// Stores `rollout` in both the table and `all`, its in-memory copy.
 pub(crate) fn put(overlay: &mut Overlay, all: &mut Rollouts, mut rollout: Rollout) {
     // A bitmap's encoding depends on its history, and all replicas must write the same bytes.
-    let own = [&mut rollout.spec.minions, &mut rollout.lost, &mut rollout.absent];
+    let own =
+        [&mut rollout.spec.minions, &mut rollout.lost, &mut rollout.absent, &mut rollout.refused];
     let left_out = [&mut rollout.frozen, &mut rollout.unchecked, &mut rollout.spec.master_hosts];
     let of_guard = [&mut rollout.spec.unguarded, &mut rollout.undone, &mut rollout.partly_undone];
     let of_waves = rollout.waves.iter_mut().map(|wave| &mut wave.minions);

@@ -70,7 +70,10 @@ impl Tables {
             }
         }
 
-        view.notices.extend(self.unchecked_notice(&rollout)?);
+        // A patch plan has already warned about the hosts without health checks.
+        if !rollout.spec.is_patch() {
+            view.notices.extend(self.unchecked_notice(&rollout)?);
+        }
         view.notices.extend(self.guard_notices(&rollout.spec));
         Ok(Some(view))
     }
@@ -301,7 +304,7 @@ fn summary(index: &Index, rollout: &Rollout) -> RolloutSummary {
         wave: cast::saturating::<u32>(rollout.wave + 1),
         wave_count: cast::saturating::<u32>(rollout.waves.len()),
         minions: count(&spec.minions),
-        changed: count(&rollout.changed()),
+        changed: count(&(rollout.changed() - &rollout.refused)),
         failed: count(&rollout.failed()),
         skipped: count(&rollout.skipped()),
         budget: cast::saturating::<u32>(spec.budget),

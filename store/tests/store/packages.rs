@@ -121,7 +121,9 @@ fn search(tables: &Tables, pattern: &str, minions: &[u32]) -> Vec<String> {
         let search = PackageSearch { pattern, minions, after: next.as_deref(), limit: 2 };
         let page = tables.search_packages(&search, &mut Budget::full()).unwrap();
         for one in page.matches {
-            let update = one.update.map(|update| format!(">{}", update.version));
+            let update = one
+                .update
+                .map(|new| format!(">{}{}", new.successor.unwrap_or_default(), new.version));
             let InstalledPackage { name, version, .. } = one.package;
             let minions = Vec::from_iter(one.minions);
             found.push(format!("{name}={version}{} {minions:?}", update.unwrap_or_default()));
@@ -168,6 +170,17 @@ fn a_search_groups_hosts_by_version_and_update_however_full_the_catalog_is() {
         replica.run(delete_key("db")).unwrap();
         assert_eq!(search(&replica.tables, "ssh*", &[1, 2, 3]), ["ssh=2 [1, 3]"]);
     }
+}
+
+#[test]
+fn a_search_shows_the_successor_of_an_obsoleted_package() {
+    let mut replica = cluster(&TestStorage::memory());
+    let mut report = host("old=1", "old=2");
+    send(&mut replica, WEB, &report);
+    report.updates.as_mut().unwrap()[0].successor = Some("new".into());
+    send(&mut replica, DB, &report);
+
+    assert_eq!(search(&replica.tables, "old", &[1, 2]), ["old=1>2 [1]", "old=1>new2 [2]"]);
 }
 
 #[test]
@@ -367,6 +380,21 @@ fn an_event_announces_the_beginning_and_the_end_of_each_condition() {
         ["salt/minion/web/security_updates false", "salt/minion/web/reboot_needed true"]
     );
     assert_eq!(events(host("libc=3", "")), ["salt/minion/web/reboot_needed false"]);
+}
+
+#[test]
+fn a_host_has_no_conditions_while_its_inventory_is_off() {
+    let mut replica = cluster(&TestStorage::memory());
+    let report = PackageReport { reboot_reasons: vec!["libc".into()], ..host("ssh=1", "ssh=2") };
+    let beginnings = send(&mut replica, WEB, &report);
+    let mut call = PreparedReport::new(&report).unwrap().call(Duration::ZERO, None);
+    call.report = Err(InventoryProblem::Disabled);
+
+    replica.run(replica.tables.stored_packages(WEB).unwrap().command_for(&call)).unwrap();
+
+    let summary = replica.tables.package_summary(WEB).unwrap();
+    assert!(!summary.has_security_updates() && !summary.awaits_reboot());
+    assert_eq!(send(&mut replica, WEB, &report), beginnings);
 }
 
 #[test]

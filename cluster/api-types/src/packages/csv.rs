@@ -3,7 +3,9 @@
 //! A file has no room for a summary, so each row has the age of its data. An unknown value is an
 //! empty cell.
 
-use super::{MinionPackages, MinionPatchStatus, PackageGroup, PackageHistoryPage, PackageView};
+use super::{
+    MinionPackages, MinionPatchStatus, PackageGroup, PackageHistoryPage, PackageView, new_version,
+};
 use crate::spreadsheet;
 use std::{io, iter};
 
@@ -28,7 +30,7 @@ pub fn of_groups(groups: &[PackageGroup]) -> io::Result<Vec<u8>> {
     spreadsheet::encode(iter::once("count").chain(PACKAGE_COLUMNS), rows)
 }
 
-/// Returns one row for each minion in each of `groups`.
+/// Returns one row for each minion in each of `groups`, with the age of the group's oldest data.
 pub fn of_group_members(groups: &[PackageGroup]) -> io::Result<Vec<u8>> {
     let rows = groups.iter().flat_map(|group| {
         group.minions.iter().map(|id| package_row(id, &group.package, group.age_seconds))
@@ -62,8 +64,8 @@ pub fn of_statuses(minions: &[MinionPatchStatus]) -> io::Result<Vec<u8>> {
             minion.id.to_string(),
             minion.status.as_str().to_owned(),
             optional(minion.installed),
-            optional(minion.update_count()),
-            optional(minion.security_count()),
+            optional(minion.updates),
+            optional(minion.security_updates),
             minion.running_kernel.clone(),
             minion.reboot_reasons.join("; "),
             minion.outdated_services.join(" "),
@@ -103,7 +105,7 @@ fn package_row(
         installed.source.clone(),
         installed.source_version.clone(),
         installed.is_held.to_string(),
-        optional(update.as_ref().map(|update| &update.version)),
+        optional(update.as_ref().map(new_version)),
         optional(update.as_ref().and_then(|update| update.is_security)),
         status.as_str().to_owned(),
         optional(age_seconds),

@@ -3,7 +3,7 @@
 
 pub mod csv;
 
-use saltern_model::packages::{PackageChange, UpdateCounts};
+use saltern_model::packages::PackageChange;
 use saltern_wire::packages::{InstalledPackage, PackageUpdate};
 use saltern_wire::text::plural;
 use saltern_wire::time::human;
@@ -90,8 +90,10 @@ pub struct MinionPatchStatus {
     pub age_seconds: Option<u64>,
     /// The number of installed packages. Null if there has been no report.
     pub installed: Option<u32>,
-    /// The numbers of pending updates when the host last listed them. Null if it never has.
-    pub updates: Option<UpdateCounts>,
+    /// The number of pending updates. Null instead of a zero that current data does not confirm.
+    pub updates: Option<u32>,
+    /// The number of pending security updates. Null instead of a zero that is not certain.
+    pub security_updates: Option<u32>,
     /// The release of the running kernel. It is empty if there has been no report.
     pub running_kernel: String,
     /// The reasons why the host needs a reboot.
@@ -283,19 +285,6 @@ impl PatchOverview {
 }
 
 impl MinionPatchStatus {
-    /// Returns the number of pending updates, or `None` if a zero would be no more than a guess.
-    pub fn update_count(&self) -> Option<u32> {
-        let total = self.updates?.total;
-        (total > 0 || self.caveat.is_none()).then_some(total)
-    }
-
-    /// Returns the number of pending security updates, like [`Self::update_count`].
-    pub fn security_count(&self) -> Option<u32> {
-        let updates = self.updates?;
-        let is_certain = self.caveat.is_none() && updates.unclassified == 0;
-        (updates.security > 0 || is_certain).then_some(updates.security)
-    }
-
     /// Describes the need for a reboot, and the services that need a restart.
     pub fn restarts(&self) -> Vec<String> {
         let lists = [("reboot", &self.reboot_reasons), ("restart", &self.outdated_services)];
@@ -318,9 +307,9 @@ impl PackageView {
     /// Describes the pending update and the hold. The text is empty if there is neither.
     pub fn update_text(&self) -> String {
         let update = self.update.as_ref().map(|update| match update.is_security {
-            Some(true) => format!("security update to {}", update.version),
-            Some(false) => format!("update to {}", update.version),
-            None => format!("unclassified update to {}", update.version),
+            Some(true) => format!("security update to {}", new_version(update)),
+            Some(false) => format!("update to {}", new_version(update)),
+            None => format!("unclassified update to {}", new_version(update)),
         });
         let hold = self.installed.is_held.then(|| "on hold".to_owned());
         update.into_iter().chain(hold).collect::<Vec<_>>().join(", ")
@@ -339,6 +328,14 @@ impl PackageView {
         let mut parts = vec![self.update_text(), remark.to_owned()];
         parts.retain(|part| !part.is_empty());
         parts.join("; ")
+    }
+}
+
+/// Returns the version of `update`, after the name of the successor if it has one.
+fn new_version(update: &PackageUpdate) -> String {
+    match &update.successor {
+        Some(successor) => format!("{successor} {}", update.version),
+        None => update.version.clone(),
     }
 }
 

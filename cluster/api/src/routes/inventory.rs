@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// The headings of the columns that precede those of the chosen grains.
-const COLUMNS: [&str; 13] = [
+const COLUMNS: [&str; 14] = [
     "id",
     "conditions",
     "os",
@@ -30,6 +30,7 @@ const COLUMNS: [&str; 13] = [
     "failure",
     "drifted_states",
     "low_disk",
+    "patch_status",
 ];
 
 /// The file format of an inventory.
@@ -151,6 +152,7 @@ fn cells(minion: &MinionView) -> [String; COLUMNS.len()] {
         minion.failed_run.as_ref().and_then(|run| run.error.clone()).unwrap_or_default(),
         minion.drift.map_or(0, |drift| drift.states).to_string(),
         minion.low_disk.clone().unwrap_or_default(),
+        minion.patch_status.as_str().to_owned(),
     ]
 }
 
@@ -172,8 +174,10 @@ mod tests {
         let text = String::from_utf8(encode_csv(&[minion], &names).expect("CSV")).expect("UTF-8");
 
         let (heading, row) = text.split_once('\n').expect("two lines");
-        assert!(heading.ends_with(",low_disk,grains.ipv4,grains.offset,grains.motd,grains.gone"));
-        let expected = "web-1,offline frozen,'=cmd|' /C calc'!A0,,role=web,,,,,,,0,,\
+        assert!(
+            heading.ends_with(",patch_status,grains.ipv4,grains.offset,grains.motd,grains.gone")
+        );
+        let expected = "web-1,offline frozen,'=cmd|' /C calc'!A0,,role=web,,,,,,,0,,unknown,\
                         \"[\"\"a\"\",\"\"b\"\"]\",-5, [2J ,\n";
         assert_eq!(row, expected);
     }

@@ -112,7 +112,7 @@ impl<'a> MinionReader<'a> {
 
         let packages = self.tables.package_summary(ordinal)?;
         conditions.extend(packages.has_security_updates().then_some(Condition::SecurityUpdates));
-        conditions.extend(packages.needs_reboot.then_some(Condition::RebootNeeded));
+        conditions.extend(packages.awaits_reboot().then_some(Condition::RebootNeeded));
 
         let name_of = |master| master_name(self.master_list.as_ref(), master);
         let stock_reports = self.api.presence.stock_reports(&id);

@@ -12,8 +12,10 @@ use super::{Blocked, Kind, Next, step_from};
 use crate::context::Context;
 use crate::runners::OutsideCall;
 use roaring::RoaringBitmap;
+use saltern_api_types::grouping::parse_state_results;
 use saltern_api_types::{ApiErrorCode, Presence};
 use saltern_delivery::submit::{JobOrigin, JobSpec};
+use saltern_delivery::watch::changes::planned_outcome;
 use saltern_model::access::Grant;
 use saltern_model::automation::workflow::{Workflow, WorkflowChange};
 use saltern_model::automation::{Automation, Step};
@@ -21,7 +23,9 @@ use saltern_model::rollout::record::Stage;
 use saltern_model::rollout::view::JobPurpose;
 use saltern_model::rollout::{Rollout, RolloutAction};
 use saltern_store::view::MasterTurn;
+use saltern_wire::patch::{REBOOT, REBOOT_TIMEOUT_DEFAULT};
 use saltern_wire::runner::RunnerCall;
+use saltern_wire::state_run::StateStatus;
 use saltern_wire::{JobId, LogIndex, Map, Ordinal};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -56,6 +60,8 @@ const URL_TIMEOUT_SECONDS: u64 = 10;
 pub(crate) struct RolloutKind {
     /// The monotonic time since which each offline minion has been seen offline, by ordinal.
     offline_since: BTreeMap<u32, Duration>,
+    /// The minions in whose plans a reboot has been found. Each plan is thus read only once.
+    rebooting: RoaringBitmap,
     /// The monotonic time of the next look at the minions.
     next_watch: Duration,
     /// The monotonic time before which no minion loses its turn. The first look sets it.
@@ -144,11 +150,12 @@ impl RolloutKind {
         let mut lost = self.offline_for(offline_max, now);
         if !lost.is_empty() {
             lost &= tables.watched_minions(rollout.spec.id)?;
-            let is_overdue = |minion: &u32| {
-                let since = self.offline_since.get(minion).copied().unwrap_or(now);
-                now >= since + offline_max + announced_reboot(context, rollout, *minion)
-            };
-            lost = lost.iter().filter(is_overdue).collect();
+            for minion in lost.clone() {
+                let since = self.offline_since.get(&minion).copied().unwrap_or(now);
+                if now < since + offline_max + self.reboot_time(context, rollout, minion)? {
+                    lost.remove(minion);
+                }
+            }
         }
 
         // A check that cannot be made has not passed.
@@ -160,6 +167,40 @@ impl RolloutKind {
             }
         }
         Ok(Some(lost).filter(|lost| !lost.is_empty()))
+    }
+
+    /// Returns the time that the offline `minion` gets, if a state of the rollout's current job
+    /// reboots it. It keeps its place in the budget meanwhile.
+    fn reboot_time(
+        &mut self,
+        context: &Context,
+        rollout: &Rollout,
+        minion: u32,
+    ) -> Result<Duration, Blocked> {
+        let tables = context.tables();
+        let (Some(id), Some(job)) = (tables.name_of(Ordinal(minion)), rollout.current_job()) else {
+            return Ok(Duration::ZERO);
+        };
+
+        let whereabouts = context.presence.where_is(&id);
+        if let Some((_, millis)) = whereabouts.reboot.filter(|(jid, _)| *jid == job.jid) {
+            // The minion has chosen the number, so it must not be able to overflow a sum.
+            return Ok(Duration::from_millis(millis).min(Duration::from_secs(24 * 3600)));
+        }
+
+        // A master that has started since the minion left cannot know what it has announced.
+        let may_have_announced = whereabouts.since.is_none()
+            && job.purpose == JobPurpose::Apply
+            && tables.running_minions(rollout.spec.id).contains(minion);
+        if !may_have_announced {
+            return Ok(Duration::ZERO);
+        }
+
+        if self.rebooting.contains(minion) || plans_reboot(context, rollout, minion)? {
+            self.rebooting.insert(minion);
+            return Ok(REBOOT_TIMEOUT_DEFAULT);
+        }
+        Ok(Duration::ZERO)
     }
 
     /// Returns the minions that have been applying states for longer than the time limit.
@@ -204,14 +245,14 @@ impl RolloutKind {
                 // A probe may be older than the previous host's run. A voter that has this entry
                 // has worked since the end of that run.
                 let due_at = due_at.unwrap_or_else(|| replica.revision());
-                if replica.can_lose_voter(due_at) {
+                if replica.can_lose_voter(Some(due_at)) {
                     return Some(RolloutAction::AdmitMasterHost);
                 }
                 self.master_due_at = Some(due_at);
                 None
             }
             MasterTurn::Offered => {
-                (!replica.can_lose_voter(LogIndex(0))).then_some(RolloutAction::WithdrawMasterHost)
+                (!replica.can_lose_voter(None)).then_some(RolloutAction::WithdrawMasterHost)
             }
             turn @ MasterTurn::Behind { .. } => {
                 let now = context.io.clock.monotonic();
@@ -232,16 +273,13 @@ impl RolloutKind {
     }
 }
 
-/// Returns the time that the offline `minion` has asked for, if a state of the rollout's current
-/// job reboots it. It keeps its place in the budget meanwhile.
-fn announced_reboot(context: &Context, rollout: &Rollout, minion: u32) -> Duration {
-    let id = context.tables().name_of(Ordinal(minion));
-    let reboot = id.and_then(|id| context.presence.where_is(&id).reboot);
-    let current = rollout.current_job().map(|job| job.jid);
-    let millis = reboot.filter(|(jid, _)| Some(*jid) == current).map_or(0, |(_, millis)| millis);
+/// Returns whether the plan of `rollout` has shown that a state may reboot `minion`.
+fn plans_reboot(context: &Context, rollout: &Rollout, minion: u32) -> Result<bool, Blocked> {
+    let outcome = planned_outcome(context.tables(), rollout.spec.request.plan, Ordinal(minion))?;
+    let states = outcome.and_then(|outcome| parse_state_results(&outcome.value));
 
-    // The minion has chosen the number, so it must not be able to overflow a sum.
-    Duration::from_millis(millis).min(Duration::from_secs(24 * 3600))
+    let mut states = states.into_iter().flatten();
+    Ok(states.any(|state| state.function == REBOOT && state.status != StateStatus::Unchanged))
 }
 
 /// Returns the step that opens the job with this `purpose`, or `None` while the soak time or a

@@ -73,7 +73,7 @@ struct Tally {
     busy: BTreeSet<MinionId>,
     /// The minions that were passed over because of a freeze.
     frozen: BTreeSet<MinionId>,
-    /// The minions that no rollout can patch.
+    /// The minions that no rollout can change.
     left_out: BTreeSet<MinionId>,
 }
 
@@ -179,9 +179,9 @@ impl Round<'_> {
 
         // A rollout that still freezes one minion must not keep the change from the others.
         let busy = tables.frozen_by_rollouts();
-        let excluded = &self.tally.unusable | &names(tables, &busy);
-        self.tally.busy = &self.tally.due & &excluded;
-        self.tally.due = &self.tally.due - &excluded;
+        let busy_names = names(tables, &busy);
+        let excluded = &self.tally.unusable | &busy_names;
+        self.tally.set_busy_aside(|id| busy_names.contains(id));
         if self.tally.due.is_subset(&frozen) {
             return Ok(self.end_without_rollout(&frozen));
         }
@@ -261,17 +261,22 @@ impl Round<'_> {
         let report = report.ok_or_else(unusable)?;
 
         let is_stock = |id: &MinionId| tables.ordinal_of(id).is_some_and(|it| tables.is_stock(it));
-        let failed = rollouts::without_usable_plan(tables, &report);
+        let uncheckable = rollouts::uncheckable_stock_minions(tables, &self.call.options, &report);
+        let failed = &rollouts::without_usable_plan(tables, &report) | &uncheckable;
 
         let notes = report.errors.iter().filter(|(text, _)| text.starts_with(LEFT_OUT));
         let declined: BTreeSet<&MinionId> = notes.flat_map(|(_, minions)| minions).collect();
+        let dry_run_only: BTreeSet<&MinionId> = report.dry_run_only.iter().collect();
 
         // A frozen host may be under repair, so its problems do not fail the call.
         let frozen = names(tables, &tables.frozen_for_rollout_of(&workflow.starter));
         let is_patch = is_patch(PLAN, &self.call.plan.keywords);
         let tally = &mut self.tally;
         for id in report.missing.iter().map(|one| &one.minion).chain(failed.iter().copied()) {
-            let group = if is_patch && (is_stock(id) || declined.contains(id)) {
+            let cannot_be_patched = is_patch && (is_stock(id) || declined.contains(id));
+            let is_left_out =
+                cannot_be_patched || dry_run_only.contains(id) || uncheckable.contains(id);
+            let group = if is_left_out {
                 &mut tally.left_out
             } else if frozen.contains(id) {
                 &mut tally.frozen
@@ -345,15 +350,21 @@ impl Round<'_> {
 }
 
 impl Tally {
+    /// Moves the minions that another rollout has taken from `due` to `busy`.
+    fn set_busy_aside(&mut self, is_busy: impl Fn(&MinionId) -> bool) {
+        (self.busy, self.due) = std::mem::take(&mut self.due).into_iter().partition(is_busy);
+    }
+
     /// Adds the outcomes of `rollout`, which has ended. Skipping a minion matters only if the plan
     /// has changes for it.
     fn add_rollout(&mut self, tables: &Tables, rollout: &Rollout) {
+        let included = names(tables, &rollout.spec.minions);
+        self.set_busy_aside(|id| !included.contains(id));
         let due_among = |minions: RoaringBitmap| &names(tables, &minions) & &self.due;
 
         self.changed = due_among(rollout.changed() - rollout.failed() - rollout.rolled_back());
         self.failed_in_rollout = names(tables, &rollout.failed());
         self.missing.extend(due_among(rollout.skipped() & &rollout.absent));
-        self.busy = &self.due - &names(tables, &rollout.spec.minions);
         self.frozen.extend(due_among(rollout.skipped() & &rollout.frozen));
         self.left_out.extend(due_among(rollout.unplanned()));
     }

@@ -359,7 +359,7 @@ impl Replica for MemoryReplica {
         LogicalTime::from_unix_micros(BEGIN_MICROS).plus(self.clock.monotonic())
     }
 
-    fn can_lose_voter(&self, _index_min: LogIndex) -> bool {
+    fn can_lose_voter(&self, _index_min: Option<LogIndex>) -> bool {
         let cluster = self.cluster.lock();
         cluster.members.len() >= 3 && cluster.backlogs.is_empty()
     }

@@ -78,9 +78,9 @@ pub trait Replica: Send + Sync + 'static {
     fn spare_disk_bytes(&self) -> u64 {
         u64::MAX
     }
-    /// Returns whether any one voter may be taken down, and all have the log entry `_index_min`.
-    /// An implementation without links between masters returns `false`.
-    fn can_lose_voter(&self, _index_min: LogIndex) -> bool {
+    /// Returns whether any one voter may be taken down, and all have the log entry `_index_min`
+    /// if one is given. An implementation without links between masters returns `false`.
+    fn can_lose_voter(&self, _index_min: Option<LogIndex>) -> bool {
         false
     }
     /// Opens a new connection to the mesh port of `master`, and closes it again.
@@ -164,8 +164,9 @@ impl Replica for Consensus {
         Consensus::spare_disk_bytes(self)
     }
 
-    fn can_lose_voter(&self, index_min: LogIndex) -> bool {
-        self.status().can_lose_voter(&self.voters_short_of_space(), index_min.0)
+    fn can_lose_voter(&self, index_min: Option<LogIndex>) -> bool {
+        self.status()
+            .can_lose_voter(&self.voters_short_of_space(), index_min.map_or(0, |index| index.0))
     }
 
     async fn check_reachable(&self, master: MasterId, timeout: Duration) -> Result<(), MeshError> {

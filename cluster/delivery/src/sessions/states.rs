@@ -171,8 +171,8 @@ fn read_patch(
     let rollout = workflow.and_then(|(_, id)| tables.rollout_record(id));
     let Some(rollout) = rollout.filter(|rollout| rollout.spec.is_patch()) else { return Ok(None) };
 
-    let endangers_quorum = rollout.spec.master_hosts.contains(ordinal.0)
-        && !shared.replica.can_lose_voter(LogIndex(0));
+    let endangers_quorum =
+        rollout.spec.master_hosts.contains(ordinal.0) && !shared.replica.can_lose_voter(None);
 
     let request = rollout.spec.request;
     let closed = request.window.filter(|name| !tables.is_window_open(name, shared.replica.now()));

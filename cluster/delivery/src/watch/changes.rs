@@ -12,7 +12,8 @@ use roaring::RoaringBitmap;
 use saltern_api_types::MissingMinion;
 use saltern_api_types::changes::{Drift, JobChanges};
 use saltern_api_types::grouping::{
-    ChangesBuilder, DISTINCT_BYTES_MAX, parse_leftovers, parse_state_results, used_stale,
+    ChangesBuilder, DISTINCT_BYTES_MAX, is_plan_too_large, parse_leftovers, parse_state_results,
+    used_stale,
 };
 use saltern_model::access::ReadScope;
 use saltern_store::view::PlanFinding;
@@ -40,6 +41,36 @@ pub fn changes(
     id: PlanId,
     scope: &ReadScope,
 ) -> Result<Option<JobChanges>, ViewError> {
+    summarize(tables, presence, id, scope, Detail::Full)
+}
+
+/// Returns the same as [`changes`] for all minions, but without the content of the changes. A few
+/// large returns thus cannot keep a rollout from the other minions.
+///
+/// Fails as [`changes`] does.
+pub fn brief_changes(
+    tables: &Tables,
+    presence: &Presence,
+    id: PlanId,
+) -> Result<Option<JobChanges>, ViewError> {
+    summarize(tables, presence, id, &ReadScope::default(), Detail::Brief)
+}
+
+/// The amount of detail in a summary.
+#[derive(Clone, Copy, PartialEq)]
+enum Detail {
+    Full,
+    Brief,
+}
+
+/// Does the work of [`changes`] and [`brief_changes`].
+fn summarize(
+    tables: &Tables,
+    presence: &Presence,
+    id: PlanId,
+    scope: &ReadScope,
+    detail: Detail,
+) -> Result<Option<JobChanges>, ViewError> {
     let jid = id.jid;
     let Some(stored) = tables.job(&jid)? else { return Ok(None) };
 
@@ -62,9 +93,16 @@ pub fn changes(
     // Group the returns recorded before the cut-off, and list all other minions as missing.
     let mut grouping =
         ChangesBuilder::new(jid, stored.job.revisions.clone().unwrap_or_default(), notices);
+    if stored.job.function == PLAN {
+        grouping.mark_as_plan();
+    }
     if is_patch(&stored.job.function, &stored.job.keywords) {
         grouping.mark_as_patch();
     }
+    if detail == Detail::Brief {
+        grouping.make_brief();
+    }
+
     let mut latest_return = stored.opened;
     for (ordinal, minion, progress) in minions.iter().cloned() {
         match tables.return_of(&jid, ordinal)? {
@@ -106,7 +144,8 @@ pub fn changes(
 }
 
 /// Returns the outcome of the plan `id` on the minion `ordinal`. Returns `None` if the minion has
-/// not returned, or only after the plan's cut-off.
+/// not returned, or only after the plan's cut-off. A return that is too large to be reviewed
+/// counts as none.
 ///
 /// Fails if the tables cannot be read.
 pub fn planned_outcome(
@@ -115,6 +154,10 @@ pub fn planned_outcome(
     ordinal: Ordinal,
 ) -> Result<Option<Outcome>, StoreError> {
     let Some(record) = tables.return_of(&id.jid, ordinal)? else { return Ok(None) };
+    if is_plan_too_large(&record.minion, &record.outcome.value) {
+        return Ok(None);
+    }
+
     let Some(within) = id.within else { return Ok(Some(record.outcome)) };
 
     let opened = tables.job_opened_at(&id.jid)?;

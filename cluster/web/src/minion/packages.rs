@@ -78,8 +78,8 @@ fn status(minion: &MinionPatchStatus) -> Markup {
             (fact("Patch status", status_badge(minion.status)))
             @if let Some(installed) = minion.installed {
                 (fact("Installed", installed))
-                (fact("Updates", count_text(minion.update_count())))
-                (fact("Security updates", count_text(minion.security_count())))
+                (fact("Updates", count_text(minion.updates)))
+                (fact("Security updates", count_text(minion.security_updates)))
                 (fact("Running kernel", code(&minion.running_kernel)))
                 (fact("Age of the data", age_text(minion.age_seconds)))
             }

@@ -4,6 +4,7 @@
 //! `jepsen/tests/stock/visibility.rs` covers a stock minion.
 
 use super::web_ui_hosts::Visit;
+use crate::support::backup_steps::{restore_backup, save_backup};
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use saltern_api_types::endpoints::{
@@ -11,8 +12,9 @@ use saltern_api_types::endpoints::{
 };
 use saltern_api_types::packages::{PackageSearchPage, PatchStatusPage};
 use saltern_api_types::{Answer, KeyView};
+use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::browser::Browser;
-use saltern_jepsen::real::{RealCluster, RealClusterOptions};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT};
 
 /// The shell functions that build a root with a signed repository.
 const PRELUDE: &str =
@@ -43,7 +45,8 @@ async fn packages_are_found_on_offline_hosts_and_hidden_from_limited_tokens() ->
     site.stop_the_last_minion()?;
     site.each_minion_has_its_status()?;
     site.lists_have_pages()?;
-    site.a_token_sees_only_its_own_minions()
+    site.a_token_sees_only_its_own_minions()?;
+    site.a_plan_that_a_secret_would_mask_is_refused()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -54,7 +57,7 @@ async fn an_operator_finds_an_update_in_the_browser_installs_it_and_reads_the_hi
     let fleet = &site.test_cluster.cluster.fleet;
     let url = format!("https://{}:{}", fleet.masters[0].address, fleet.ports().api);
 
-    tokio::task::block_in_place(|| {
+    site.shell = tokio::task::block_in_place(|| {
         let mut visit = Visit { browser: Browser::start()?, shell: site.shell, site: url };
         visit.sign_in()?;
         find_the_update(&mut visit)?;
@@ -63,8 +66,10 @@ async fn an_operator_finds_an_update_in_the_browser_installs_it_and_reads_the_hi
 
         let complaints = visit.browser.take_page_errors();
         ensure!(complaints.is_empty(), "the browser complains:\n{}", complaints.join("\n"));
-        Ok(())
-    })
+        anyhow::Ok(visit.shell)
+    })?;
+
+    site.a_restore_keeps_the_packages_and_their_history().await
 }
 
 impl Site {
@@ -193,6 +198,48 @@ minion-3,libssl3,3.0.17-1,,no_update";
             ensure!(get(&path)?.contains("is not allowed to read"), "{path}");
         }
         assert_eq!(get("/metrics")?.matches("=\"security_updates\"} 0\n").count(), 2);
+        Ok(())
+    }
+
+    fn a_plan_that_a_secret_would_mask_is_refused(&self) -> anyhow::Result<()> {
+        // The secret is the version of the security update. The minion masks it after one use.
+        self.shell.run(
+            r#"set -e; mkdir $LAB/salt; cd $LAB/salt
+            printf 3.0.17-1 | saltern secret set word --minion minion-1
+            echo "word: {test.nop: [name: {{ secret('word') }}]}" > word.sls
+            saltern files push ."#,
+        )?;
+        self.shell.retry("saltern run minion-1 -t 120 state.apply word")?;
+
+        let plan = "saltern plan minion-1 --patch security";
+        self.shell.check_output(plan, 1, &["The plan cannot list the updates"]).map(drop)
+    }
+
+    async fn a_restore_keeps_the_packages_and_their_history(&mut self) -> anyhow::Result<()> {
+        let Self { test_cluster, shell } = self;
+
+        // A running minion would report its packages to the restored master.
+        for minion in &mut test_cluster.cluster.fleet.minions[..3] {
+            minion.process.take().context("it runs")?.kill();
+        }
+
+        // Statuses and ages change with time, so their columns are left out.
+        let lists = "saltern package search '*' --minions --csv | cut -d, -f1-9 | sort
+                     saltern package status --csv | cut -d, -f1,3,6,7 | sort
+                     saltern package history minion-1 --csv";
+        let parts = ["payroll,1.0,false,1.1", "because of libssl3", "3.0.15-1,3.0.17-1"];
+        let before = shell.check_output(lists, 0, &parts)?;
+        let archive = test_cluster.dir.path().join("backup.archive");
+        save_backup(test_cluster, &[0], &archive)?;
+
+        test_cluster.kill_master(0)?;
+        let data = test_cluster.cluster.fleet.masters[0].data();
+        move_path(&data, data.with_file_name("former"))?;
+        restore_backup(test_cluster, 0, &archive)?;
+        test_cluster.start_master(0)?;
+        test_cluster.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
+
+        assert_eq!(shell.run(lists)?, before);
         Ok(())
     }
 

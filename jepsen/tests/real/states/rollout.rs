@@ -144,7 +144,16 @@ async fn a_schedule_rolls_out_states_once_although_its_leaders_are_killed() -> a
 
     // The freeze does not stop the call of an operator.
     scenario.check("salt-run rollout.run '*'", 0, &["1 minion changed"])?;
-    scenario.expect_applied("two", &[1, 2, 3, 4])
+    scenario.expect_applied("two", &[1, 2, 3, 4])?;
+    scenario.wait_for_schedule_metric("nightly", 0.0)?;
+
+    // This schedule is due again while its rollout waits for an approval.
+    scenario.publish("three")?;
+    scenario.run(
+        "sed -i 's/nightly/often/; s/hours: 24/seconds: 10/' automation.yaml; saltern automation \
+         push automation.yaml --yes",
+    )?;
+    scenario.wait_for_schedule_metric("often", 1.0)
 }
 
 impl RolloutScenario {
@@ -266,6 +275,16 @@ impl RolloutScenario {
         self.check(&start, 3, &skipped)?;
         self.expect_applied("three", &[1, 4])?;
         self.check("stops '*'", 0, &["minion-2 is frozen", "disk swap"]).map(drop)
+    }
+
+    /// Waits until a master's gauge for a skipped rollout of `schedule` has the value `expected`.
+    fn wait_for_schedule_metric(&self, schedule: &str, expected: f64) -> anyhow::Result<()> {
+        let name = format!("saltern_schedule_rollout_skipped{{schedule=\"{schedule}\"}}");
+        Wait::new("the metric says whether the schedule has skipped").blocking_until_ok(|| {
+            let found = (0..3).find_map(|master| self.test_cluster.metric(master, &name).ok());
+            ensure!(found.is_some_and(|found| (found - expected).abs() < 0.5), "it is {found:?}");
+            Ok(())
+        })
     }
 
     /// Waits until `master` reports that the last rollout to succeed has left out `count` minions.

@@ -16,7 +16,7 @@ pub use login::{PATH, account_entry, is_variable_name};
 pub(crate) use login::{roster_path, roster_umask};
 pub use output::OutputBuffer;
 pub use paths::{Access, PathUse, check_program};
-pub use program::{Program, ProgramOutput};
+pub use program::{Answer, Program, ProgramOutput};
 pub use terminal::detach_from_terminal;
 
 use crate::job_processes::{self, JOB_VARIABLE};
@@ -88,7 +88,8 @@ fn job_mark(context: &Context) -> String {
 fn build_command(program: &Program, login: &Login, checked: &CheckedPaths, mark: &str) -> Command {
     let mut command = login.command(checked);
     command.env(JOB_VARIABLE, mark).process_group(0);
-    command.stdin(if program.stdin.is_some() { Stdio::piped() } else { Stdio::null() });
+    let has_input = program.stdin.is_some() || program.answer.is_some();
+    command.stdin(if has_input { Stdio::piped() } else { Stdio::null() });
     if login.uid.is_some() {
         detach_from_terminal(&mut command);
     }
@@ -146,14 +147,20 @@ async fn execute(
     // Feed stdin, collect the output and wait for the exit, all concurrently.
     let mut outputs: Vec<OutputBuffer> =
         readers.iter().map(|_| OutputBuffer::new(program.output_bytes_max)).collect();
+    let question = program.answer.map(|answer| Question {
+        answer,
+        stdin: child.stdin.take(),
+        text: Vec::new(),
+    });
     let stdin = child.stdin.take();
     let mut timed_out = None;
     let status = {
         let live = [OutputSource::Stdout, OutputSource::Stderr]
             .map(|source| program.live.as_ref()?.open(source));
-        let streams = readers.into_iter().zip(outputs.iter_mut()).zip(live);
+        let streams = readers.into_iter().zip(outputs.iter_mut()).zip(live).zip([question, None]);
         let reading = futures::future::join_all(
-            streams.map(|((reader, output), live)| drain(reader, output, live)),
+            streams
+                .map(|(((reader, output), live), question)| drain(reader, output, live, question)),
         );
 
         let work = async {
@@ -236,18 +243,45 @@ fn output_text(program: &Program, output: OutputBuffer) -> String {
     text
 }
 
-/// Reads `reader` into `output`, and into `live` if given, until the end of the stream. A read
-/// error counts as the end.
+/// The question of a running program that has an [`Answer`].
+struct Question {
+    answer: Answer,
+    /// The program's standard input, until the question has been answered.
+    stdin: Option<ChildStdin>,
+    /// The standard output up to the answer.
+    text: Vec<u8>,
+}
+
+impl Question {
+    /// Appends the next bytes of the output, and answers if the question is now complete.
+    async fn feed(&mut self, bytes: &[u8]) {
+        if self.stdin.is_none() {
+            return;
+        }
+
+        self.text.extend_from_slice(bytes);
+        if let Some(answer) = (self.answer)(&String::from_utf8_lossy(&self.text)) {
+            write_stdin(self.stdin.take(), Some(&answer)).await;
+        }
+    }
+}
+
+/// Reads `reader` into `output`, and into `live` and `question` if given, until the end of the
+/// stream. A read error counts as the end.
 async fn drain(
     mut reader: impl AsyncRead + Unpin,
     output: &mut OutputBuffer,
     mut live: Option<LiveStream>,
+    mut question: Option<Question>,
 ) {
     let mut buffer = vec![0; 16 * 1024];
     while let Ok(len @ 1..) = reader.read(&mut buffer).await {
         output.feed(&buffer[..len]);
         if let Some(live) = &mut live {
             live.feed(&buffer[..len]);
+        }
+        if let Some(question) = &mut question {
+            question.feed(&buffer[..len]).await;
         }
     }
 

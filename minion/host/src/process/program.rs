@@ -17,6 +17,10 @@ const DEFAULT_OUTPUT_BYTES_MAX: usize = 256 << 20;
 /// quoted, because it is the most informative part.
 const QUOTED_CHARS_MAX: usize = 4000;
 
+/// A function that receives a program's standard output so far, and returns the text for its
+/// standard input, or `None` to wait for more output. The input is closed after that text.
+pub type Answer = fn(&str) -> Option<String>;
+
 /// A program to run, with its arguments. No shell interprets the arguments.
 ///
 /// By default, the program runs in the user's home directory, with the environment of a login and
@@ -44,6 +48,8 @@ pub struct Program {
     pub clean_env: bool,
     /// The text to write to the program's standard input.
     pub stdin: Option<String>,
+    /// The function that answers the program's question. It takes the place of `stdin`.
+    pub answer: Option<Answer>,
     /// The time after which the program is killed.
     pub timeout: Option<Duration>,
     /// Whether standard error is merged into standard output.
@@ -114,6 +120,11 @@ impl Program {
     /// Sets the text to write to the program's standard input.
     pub fn stdin(self, text: impl Into<String>) -> Self {
         Self { stdin: Some(text.into()), ..self }
+    }
+
+    /// Sets the function that answers the program's question.
+    pub fn answer(self, answer: Answer) -> Self {
+        Self { answer: Some(answer), ..self }
     }
 
     /// Sets the user to run as. `None` means the minion's user.

@@ -117,6 +117,7 @@ impl UpdateProvider for Apt {
                 architecture: package.architecture.clone(),
                 version: update.version.clone(),
                 is_security: can_tell_security.then_some(fix.is_some()),
+                successor: None,
             });
         }
         Ok(updates)

@@ -5,7 +5,7 @@
 
 use super::provider::Holds;
 use super::rpm;
-use super::rpm_updates::{Package, Summary, unexpected_output};
+use super::rpm_updates::{Package, Successor, Summary, unexpected_output};
 use crate::FunctionError;
 use saltern_wire::target::Glob;
 
@@ -15,12 +15,12 @@ pub(super) struct Offers {
     /// The newest versions that the locks and the priorities of the repositories allow.
     pub(super) upgrades: Vec<Package>,
     /// The packages that obsolete an installed one, whatever their priority and architecture.
-    pub(super) obsoleting: Vec<Package>,
+    pub(super) obsoleting: Vec<Successor>,
 }
 
 /// Parses the output of `dnf check-update`. Fails if it has no package.
 pub(super) fn parse_offers(output: &str) -> Result<Offers, FunctionError> {
-    let section = output.split_once("Obsoleting ").map(|(_, section)| parse_list(section));
+    let section = output.split_once("Obsoleting ").map(|(_, section)| parse_rows(section));
     let obsoleting = section.transpose()?.unwrap_or_default();
 
     // That section is the last one, and may be the only one.
@@ -32,7 +32,12 @@ pub(super) fn parse_offers(output: &str) -> Result<Offers, FunctionError> {
 /// Parses the rows `NAME.ARCH VERSION REPOSITORY` of `dnf list` or `dnf check-update`. Fails if
 /// there is none.
 pub(super) fn parse_list(output: &str) -> Result<Vec<Package>, FunctionError> {
-    let mut packages = Vec::new();
+    Ok(parse_rows(output)?.into_iter().map(|row| row.package).collect())
+}
+
+/// Parses the rows of [`parse_list`], each with the packages that it obsoletes, if any.
+fn parse_rows(output: &str) -> Result<Vec<Successor>, FunctionError> {
+    let mut rows = Vec::new();
 
     // An indented line is the rest of a row, or the installed package that the row obsoletes.
     for line in &join_rows(output, |line| line.starts_with(' ')) {
@@ -42,14 +47,20 @@ pub(super) fn parse_list(output: &str) -> Result<Vec<Package>, FunctionError> {
         };
         let version = words.next().filter(|word| is_version(word));
         let version = version.ok_or_else(|| unexpected_output("dnf", line))?;
-        packages.push(Package::new(name, architecture, version));
+
+        // The repository follows, and then the same three columns for each obsoleted package.
+        let obsoleted = words.skip(1).step_by(3).filter_map(|word| word.rsplit_once('.'));
+        rows.push(Successor {
+            package: Package::new(name, architecture, version),
+            obsoleted: obsoleted.map(|(name, _)| name.to_owned()).collect(),
+        });
     }
 
-    if packages.is_empty() {
+    if rows.is_empty() {
         return Err(unexpected_output("dnf", output));
     }
-    packages.retain(|package| package.architecture != "src");
-    Ok(packages)
+    rows.retain(|row| row.package.architecture != "src");
+    Ok(rows)
 }
 
 /// Parses the table that dnf prints before it asks whether to run a transaction.

@@ -8,12 +8,11 @@ use super::dnf::{Dnf, LIST_LOCKS, check_update, package_specs};
 use super::dnf_output::{is_locked, parse_advisories, parse_holds, parse_list, parse_transaction};
 use super::provider::{InstallItem, Versions, configured_environment};
 use super::rpm_updates::{
-    Package, SecurityFixes, check_scripts, installed_packages, is_timer_enabled, new_dependencies,
-    no_repository, to_updates, unexpected_output,
+    Package, SecurityFixes, Successor, Summary, check_scripts, installed_packages,
+    is_timer_enabled, new_dependencies, no_repository, to_updates, unexpected_output,
 };
 use super::update_provider::{Simulation, Transaction, UpdateProvider};
-use super::version::VersionScheme;
-use super::{inventory, is_newer_than_all, rpm};
+use super::{inventory, rpm};
 use crate::{Args, FunctionError, Host, HostMut, Program, ProgramOutput};
 use saltern_wire::packages::{InstalledPackage, PackageUpdate};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +22,10 @@ const UNRESOLVABLE: [&str; 3] = [" Problem", "Unable to find a match", "Failed t
 
 /// The words by which dnf reports that it has shown a transaction, and `--assumeno` has declined.
 const DECLINED: &str = "Operation aborted";
+
+/// The maximum number of questions to answer in one transaction. dnf 5 also asks about each key
+/// that it imports.
+const QUESTIONS_MAX: usize = 100;
 
 impl UpdateProvider for Dnf {
     fn watched_paths(&self) -> &'static [&'static str] {
@@ -61,7 +64,8 @@ impl UpdateProvider for Dnf {
         check_has_repository(host)?;
         let listed = check_update(host, &query(host, "check-update"))?;
         let mut offers = listed.upgrades;
-        offers.extend(successors(host, listed.obsoleting)?);
+        let successors = successors(host, listed.obsoleting)?;
+        offers.extend(successors.iter().map(|successor| successor.package.clone()));
 
         let locks = list_locks(host)?;
         if !locks.is_empty() {
@@ -85,7 +89,7 @@ impl UpdateProvider for Dnf {
             let fixed = repoquery(host, query(host, "repoquery --security"))?;
             fixes.extend(fixed.into_iter().filter(is_successor).map(|fix| (fix.name, fix.version)));
         }
-        Ok(to_updates(host, installed, &offers, fixes.as_ref()))
+        Ok(to_updates(host, installed, &offers, &successors, fixes.as_ref()))
     }
 
     fn refresh_strictly(&self, host: &Host, _: &Args) -> Result<(), FunctionError> {
@@ -162,13 +166,20 @@ impl UpdateProvider for Dnf {
         _: &Args,
     ) -> Result<(), FunctionError> {
         // Keep to the indexes of the simulation. It has already added the weak dependencies.
-        let options = "--assumeyes --setopt=*.metadata_expire=-1 --setopt=install_weak_deps=0";
+        let options = "--setopt=*.metadata_expire=-1 --setopt=install_weak_deps=0";
         let install = exact_install(host, options, &transaction.install)?;
         let before = inventory(host)?;
-        let output = host.change(|| {
-            check_still_newer(host, &transaction.install)?;
-            host.query(&install)
-        })?;
+
+        // Without a terminal, dnf 4 imports a repository's key only with `--assumeyes`.
+        host.execute(&install.clone().args(["--assumeyes", "--downloadonly"]))?;
+
+        let install = install.args(["--setopt=assumeyes=0", "--setopt=defaultyes=0"]);
+        let output = host.change(|| host.query(&install.answer(decline_downgrades)))?;
+        if let Some(name) = downgraded_package(&output.stdout) {
+            return Err(FunctionError::Failed(format!(
+                "another program has just installed a newer version of {name}; run the state again"
+            )));
+        }
 
         let dependencies = new_dependencies(host, transaction, &before.installed)?;
         let marked = mark_as_dependencies(host, &dependencies);
@@ -178,7 +189,10 @@ impl UpdateProvider for Dnf {
 
 /// Returns the packages among `obsoleting` that `dnf upgrade` would install. The others can be a
 /// rival's product from a repository of lower priority, or builds for another architecture.
-fn successors(host: &Host, mut obsoleting: Vec<Package>) -> Result<Vec<Package>, FunctionError> {
+fn successors(
+    host: &Host,
+    mut obsoleting: Vec<Successor>,
+) -> Result<Vec<Successor>, FunctionError> {
     if obsoleting.is_empty() {
         return Ok(obsoleting);
     }
@@ -189,8 +203,8 @@ fn successors(host: &Host, mut obsoleting: Vec<Package>) -> Result<Vec<Package>,
         return output.checked().map(|_| Vec::new());
     }
 
-    let added = parse_transaction(&output.stdout)?.added;
-    obsoleting.retain(|package| added.contains(package));
+    let Summary { added, changed, .. } = parse_transaction(&output.stdout)?;
+    obsoleting.retain(|new| added.contains(&new.package) || changed.contains(&new.package));
     Ok(obsoleting)
 }
 
@@ -234,18 +248,19 @@ fn check_has_repository(host: &Host) -> Result<(), FunctionError> {
     if table.contains("repo id") { Ok(()) } else { Err(no_repository()) }
 }
 
-/// Fails if another program has installed one of `versions`, or a newer one, since the simulation.
-/// `dnf install` would downgrade that package.
-fn check_still_newer(host: &Host, versions: &Versions) -> Result<(), FunctionError> {
-    for (name, old) in rpm::inventory(host)?.installed {
-        if versions.get(&name).is_some_and(|new| !is_newer_than_all(VersionScheme::Rpm, new, &old))
-        {
-            return Err(FunctionError::Failed(format!(
-                "another program has just installed {name} {old}; run the state again"
-            )));
-        }
-    }
-    Ok(())
+/// Answers dnf's question whether to run the transaction in `output`.
+///
+/// No option keeps `dnf install` from downgrading a package that another program has upgraded since
+/// the simulation. If that happens after dnf has read the database, dnf fails by itself.
+fn decline_downgrades(output: &str) -> Option<String> {
+    let (table, _) = output.split_once("Transaction Summary")?;
+    let answer = if downgraded_package(table).is_some() { "n\n" } else { "y\n" };
+    Some(answer.repeat(QUESTIONS_MAX))
+}
+
+/// Returns the name of the first package that the transaction in `output` downgrades, if any.
+fn downgraded_package(output: &str) -> Option<&str> {
+    output.split_once("\nDowngrading:\n")?.1.split_whitespace().next()
 }
 
 fn mark_as_dependencies(host: &HostMut, names: &[String]) -> Result<(), FunctionError> {

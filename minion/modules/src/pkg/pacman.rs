@@ -229,6 +229,7 @@ impl UpdateProvider for Pacman {
                 architecture: package.architecture.clone(),
                 version: version.into(),
                 is_security: None,
+                successor: None,
             })
         };
         let query = on_own_database(host, "pacman --query --upgrades");

@@ -13,7 +13,7 @@ use super::requested::package_name;
 use super::update_provider::{Simulation, Transaction, one_line};
 use super::{
     available_versions, difference, inventory, is_newer_than_all, kernel, provider, refresh_record,
-    states, version_of,
+    rpm, states, version_of,
 };
 use crate::validate::checked_word;
 use crate::{
@@ -98,9 +98,14 @@ pub(super) fn patched(host: &Host, args: &Args) -> CheckResult {
     let predicted = StateResult::new(comment, resolver.changes(&transaction));
     let args = args.clone();
     let outcome = CheckOutcome::needs_change(predicted, move |host| {
-        states::transaction(host, format!("Updates were installed{left_out}"), || {
-            apply(host, &transaction, &args)
-        })
+        let comment = format!("Updates were installed{left_out}");
+        let mut result = states::transaction(host, comment, || apply(host, &transaction, &args))?;
+
+        // dnf may have imported a repository's key, which no plan shows.
+        if let Value::Object(changes) = &mut result.changes {
+            changes.shift_remove(rpm::KEY_PACKAGE);
+        }
+        Ok(result)
     })?;
     Ok(outcome.map_result(move |result| StateResult { warnings: warnings.clone(), ..result }))
 }
@@ -209,7 +214,10 @@ impl<'a> Resolver<'a> {
         let mut selected = Versions::new();
         for update in self.provider.updates(self.host, &self.packages)? {
             let name = self.provider.qualified_name(self.host, &update.name, &update.architecture);
-            if !is_named(&name) && !is_named(&update.name) && !by_source.contains(&update.name) {
+            let is_installed_named =
+                is_named(&name) || is_named(&update.name) || by_source.contains(&update.name);
+            let name = update.successor.unwrap_or(name);
+            if !is_installed_named && !is_named(&name) {
                 continue;
             }
 

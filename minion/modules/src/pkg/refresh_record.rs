@@ -15,6 +15,11 @@ use std::rc::Rc;
 /// back a little.
 const CLOCK_STEP_SECONDS_MAX: u64 = 60;
 
+/// The error of a refresh that was stopped. The usual message blames a killed job, but the agent
+/// also stops its own refresh if that takes too long.
+const STOPPED: &str =
+    "the last refresh was stopped before it finished; check that the host's repositories respond";
+
 /// The results of the refreshes that Saltern has run on this host.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct RefreshRecord {
@@ -60,7 +65,10 @@ pub(super) fn record(host: &Host, result: &Result<(), FunctionError>) {
         Ok(()) => {
             RefreshRecord { succeeded_unix_seconds: Some(now_unix_seconds(host)), error: None }
         }
-        Err(error) => RefreshRecord { error: Some(error.to_string()), ..RefreshRecord::load(host) },
+        Err(error) => {
+            let reason = if host.is_stopped() { STOPPED.to_owned() } else { error.to_string() };
+            RefreshRecord { error: Some(reason), ..RefreshRecord::load(host) }
+        }
     };
 
     let cache = cache_writer(host);

@@ -82,13 +82,15 @@ pub(super) fn inventory(host: &Host, args: &Args) -> FunctionResult {
 
 /// Implements `pkg.reboot_reasons`.
 pub(super) fn reboot_reasons(host: &Host, _: &Args) -> FunctionResult {
-    Ok(json!(find_reboot_reasons(host)?).into())
+    let mut reasons = Vec::new();
+    add_reboot_reasons(host, &mut reasons)?;
+    Ok(json!(reasons).into())
 }
 
 /// Adds the reasons for a reboot and the updates to `report`. If either is unknown, this fails and
 /// adds no updates, so that the host does not look up to date.
 fn add_pending_work(host: &Host, report: &mut PackageReport) -> Result<(), FunctionError> {
-    report.reboot_reasons = find_reboot_reasons(host)?;
+    add_reboot_reasons(host, &mut report.reboot_reasons)?;
 
     let provider = provider(host)?;
     let mut updates = provider.updates(host, &report.installed)?;
@@ -96,26 +98,42 @@ fn add_pending_work(host: &Host, report: &mut PackageReport) -> Result<(), Funct
         provider.check_security_source(host)?;
     }
 
-    updates.sort();
+    // The masters show one update for each package. Of several, prefer a security update, and then
+    // the one that keeps the name.
+    updates.sort_by_cached_key(|update| {
+        let rank = (update.is_security != Some(true), update.successor.clone());
+        (update.name.clone(), update.architecture.clone(), rank)
+    });
+    updates.dedup_by(|one, other| one.name == other.name && one.architecture == other.architecture);
     report.updates = Some(updates);
     Ok(())
 }
 
-fn find_reboot_reasons(host: &Host) -> Result<Vec<String>, FunctionError> {
-    let mut reasons = Vec::from_iter(kernel::reboot_reason(host)?);
+/// Adds the reasons for a reboot to `reasons`. Fails if a source cannot be read, but still adds the
+/// reasons from the others.
+fn add_reboot_reasons(host: &Host, reasons: &mut Vec<String>) -> Result<(), FunctionError> {
+    let sources = [
+        kernel::reboot_reason(host).map(Vec::from_iter),
+        requested_reboot(host).map(Vec::from_iter),
+        provider(host)?.reboot_reasons(host),
+    ];
+    reasons.extend(sources.iter().flatten().flatten().cloned());
+    sources.into_iter().try_for_each(|source| source.map(drop))
+}
 
-    if host.file_type(REBOOT_REQUIRED)?.is_some() {
-        let listed = host.read_text(REBOOT_REQUIRED_BY)?.unwrap_or_default();
-        let packages = Vec::from_iter(BTreeSet::from_iter(listed.split_whitespace())).join(", ");
-        reasons.push(if packages.is_empty() {
-            format!("{REBOOT_REQUIRED} exists")
-        } else {
-            format!("{REBOOT_REQUIRED} exists because of {packages}")
-        });
+/// Describes the reboot for which a package's script has asked, if one has.
+fn requested_reboot(host: &Host) -> Result<Option<String>, FunctionError> {
+    if host.file_type(REBOOT_REQUIRED)?.is_none() {
+        return Ok(None);
     }
 
-    reasons.extend(provider(host)?.reboot_reasons(host)?);
-    Ok(reasons)
+    let listed = host.read_text(REBOOT_REQUIRED_BY)?.unwrap_or_default();
+    let packages = Vec::from_iter(BTreeSet::from_iter(listed.split_whitespace())).join(", ");
+    Ok(Some(if packages.is_empty() {
+        format!("{REBOOT_REQUIRED} exists")
+    } else {
+        format!("{REBOOT_REQUIRED} exists because of {packages}")
+    }))
 }
 
 /// Returns the services that `needrestart` would restart. The list is only advice, so it is empty

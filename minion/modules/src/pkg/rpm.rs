@@ -76,7 +76,6 @@ pub(super) fn inventory(host: &Host) -> Result<Inventory, FunctionError> {
         inventory.provided.extend(words.map(Into::into));
     }
 
-    packages.remove(KEY_PACKAGE);
     for (name, mut versions) in packages {
         versions.sort_by(|left, right| VersionScheme::Rpm.compare(left, right, false));
         inventory.installed.insert(name.into(), versions.join(","));

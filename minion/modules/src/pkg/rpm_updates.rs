@@ -13,11 +13,18 @@ use saltern_wire::packages::{InstalledPackage, PackageUpdate};
 use std::collections::BTreeSet;
 
 /// One version of a package in the output of a package manager.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Package {
     pub(super) name: String,
     pub(super) architecture: String,
     pub(super) version: String,
+}
+
+/// A package that obsoletes installed ones.
+pub(super) struct Successor {
+    pub(super) package: Package,
+    /// The names of the obsoleted packages, without an architecture.
+    pub(super) obsoleted: Vec<String>,
 }
 
 /// The name and version of each package in a security advisory.
@@ -89,11 +96,13 @@ pub(super) fn newest_versions(host: &Host, packages: &[Package]) -> Versions {
 /// Returns an update for the newest of each package's `offers`, unless that version or a newer one
 /// is installed. `fixes` is `None` if the host has no advisories.
 ///
-/// An offer for a package that is not installed is the successor of an obsoleted package.
+/// An offer that is among `successors` is an update of each package that it obsoletes. So a package
+/// that is split has several updates.
 pub(super) fn to_updates(
     host: &Host,
     installed: &[InstalledPackage],
     offers: &[Package],
+    successors: &[Successor],
     fixes: Option<&SecurityFixes>,
 ) -> Vec<PackageUpdate> {
     let is_newer = |new: &str, old: &str| is_newer_than_all(VersionScheme::Rpm, new, old);
@@ -118,12 +127,29 @@ pub(super) fn to_updates(
             *name == offer.name && is_pending(fixed) && !is_newer(fixed, &version)
         };
         let architecture = current.first().map_or(&offer.architecture, |old| &old.architecture);
-        updates.push(PackageUpdate {
+        let update = PackageUpdate {
             name: offer.name.clone(),
             architecture: architecture.clone(),
             is_security: fixes.map(|fixes| fixes.iter().any(is_included)),
             version,
-        });
+            successor: None,
+        };
+
+        let obsoleted = successors
+            .iter()
+            .filter(|successor| successor.package.qualified_name(host) == name)
+            .flat_map(|successor| &successor.obsoleted);
+        let obsoleted = BTreeSet::from_iter(obsoleted.filter(|old| **old != offer.name));
+        let replaced = Vec::from_iter(installed.iter().filter(|old| obsoleted.contains(&old.name)));
+        updates.extend(replaced.iter().map(|old| PackageUpdate {
+            name: old.name.clone(),
+            architecture: old.architecture.clone(),
+            successor: Some(name.clone()),
+            ..update.clone()
+        }));
+        if replaced.is_empty() || !current.is_empty() {
+            updates.push(update);
+        }
     }
     updates
 }

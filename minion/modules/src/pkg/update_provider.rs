@@ -53,7 +53,7 @@ pub(super) trait UpdateProvider {
     fn packages(&self, host: &Host) -> Result<Vec<InstalledPackage>, FunctionError>;
 
     /// Returns the updates of `installed` in the local indexes, in any order. They include those
-    /// that are on hold or cannot be installed.
+    /// that are on hold or cannot be installed. A package with successors can have several.
     ///
     /// Fails if the list could be incomplete, as it is without a repository or without the index of
     /// one.

@@ -41,7 +41,10 @@ impl PackageProvider for Zypper {
     }
 
     fn inventory(&self, host: &Host) -> Result<Inventory, FunctionError> {
-        rpm::inventory(host)
+        // Salt lists the keys with dnf, but not with zypper.
+        let mut inventory = rpm::inventory(host)?;
+        inventory.installed.remove(rpm::KEY_PACKAGE);
+        Ok(inventory)
     }
 
     /// Runs `zypper refresh`, and returns for each repository whether its index was rebuilt.

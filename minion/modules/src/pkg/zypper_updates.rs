@@ -7,8 +7,8 @@
 
 use super::provider::Versions;
 use super::rpm_updates::{
-    Package, SecurityFixes, Summary, check_scripts, installed_packages, is_timer_enabled,
-    new_dependencies, no_repository, to_updates, unexpected_output,
+    Package, SecurityFixes, Successor, Summary, check_scripts, installed_packages,
+    is_timer_enabled, new_dependencies, no_repository, to_updates, unexpected_output,
 };
 use super::update_provider::{Simulation, Transaction, UpdateProvider};
 use super::zypper::{
@@ -88,11 +88,12 @@ impl UpdateProvider for Zypper {
             offers.push(described_package(&info)?);
         }
 
-        offers.extend(successors(host)?);
+        let successors = successors(host)?;
+        offers.extend(successors.iter().map(|successor| successor.package.clone()));
         if offers.is_empty() {
             return Ok(Vec::new());
         }
-        Ok(to_updates(host, installed, &offers, security_fixes(host)?.as_ref()))
+        Ok(to_updates(host, installed, &offers, &successors, security_fixes(host)?.as_ref()))
     }
 
     fn refresh_strictly(&self, host: &Host, args: &Args) -> Result<(), FunctionError> {
@@ -181,24 +182,33 @@ fn check_indexes(host: &Host) -> Result<(), FunctionError> {
 
 /// Returns the packages that `zypper update` would install in place of obsoleted ones.
 /// `list-updates` does not have them.
-fn successors(host: &Host) -> Result<Vec<Package>, FunctionError> {
+fn successors(host: &Host) -> Result<Vec<Successor>, FunctionError> {
     let update = "--xmlout update --dry-run --auto-agree-with-licenses --no-force-resolution";
     let output = host.query(&query(host, update))?;
     if problem(&output).is_some() {
         return Ok(Vec::new());
     }
 
-    let Summary { added, removed, .. } = parse_summary(&succeeded(output)?)?;
+    let Summary { added, changed, removed } = parse_summary(&succeeded(output)?)?;
     if removed.is_empty() {
         return Ok(Vec::new());
     }
 
+    let incoming = [added, changed].concat();
+    let names = incoming.iter().map(|new| &*new.name);
     let mut successors = Vec::new();
-    for info in describe(host, "--type=package --obsoletes", added.iter().map(|new| &*new.name))? {
+    for info in describe(host, "--type=package --obsoletes", names)? {
         let obsoletes = field(&info, "Obsoletes")?;
-        let mut names = obsoletes.iter().filter_map(|relation| relation.split(' ').next());
-        if names.any(|name| removed.iter().any(|old| old.name == name)) {
-            successors.push(described_package(&info)?);
+        let names = obsoletes.iter().filter_map(|relation| relation.split(' ').next());
+        let names = names.filter(|name| removed.iter().any(|old| old.name == *name));
+        let obsoleted = Vec::from_iter(names.map(String::from));
+        if obsoleted.is_empty() {
+            continue;
+        }
+
+        let name = described_package(&info)?.name;
+        if let Some(package) = incoming.iter().find(|new| new.name == name) {
+            successors.push(Successor { package: package.clone(), obsoleted });
         }
     }
     Ok(successors)

@@ -133,11 +133,14 @@ impl Engine {
         let RunControls { controls, was_current_requested } =
             run_context.controls_of_run(verb, has_queued).map_err(pillar_error)?.map_err(refuse)?;
 
+        let test_mode = run_context.test_mode_source(&configured_test, &controls);
+        let is_dry_run_only = test_mode.is_some() || run_context.settings.salt.shadow;
+        run_context.notes.is_dry_run_only.set(is_dry_run_only);
+
         let function = format!("state.{verb}");
         let mut facts = StartFacts {
             grains_blackout: blackout_in(&self.host.context.grains),
-            test_mode: run_context
-                .test_mode_source(&configured_test, &controls)
+            test_mode: test_mode
                 .filter(|_| options.inherits_test_mode() || options.is_patch_plan()),
             pillar_blackout: controls.blackout,
             ..self.facts_of_call(&function, options)

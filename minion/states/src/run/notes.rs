@@ -2,7 +2,7 @@
 //!
 //! Templates add notes, and states render templates too. The notes therefore belong to no phase.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 /// The notes of a run that have not been reported yet.
@@ -14,6 +14,8 @@ pub(super) struct RunNotes {
     warnings: RefCell<BTreeSet<String>>,
     /// The warnings that the option `strict` turns into errors. They are not in `warnings`.
     mistakes: RefCell<BTreeSet<String>>,
+    /// Whether the minion is in test mode or shadow mode. A plan reports that.
+    pub(super) is_dry_run_only: Cell<bool>,
 }
 
 impl RunNotes {

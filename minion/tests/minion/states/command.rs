@@ -471,7 +471,7 @@ fn test_mode_refuses_plans_deployments_and_startup_states() {
         ] {
             sandbox.assert_fails(line, 1, &[&reason]);
         }
-        sandbox.call("state.plan a");
+        assert_eq!(column(&sandbox.call("state.plan a"), "__dry_run_only__"), json!([true]));
         sandbox.assert_fails(
             "state.apply a test=0",
             1,

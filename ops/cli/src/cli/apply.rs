@@ -123,7 +123,9 @@ pub async fn run(arguments: ApplyArguments, session: &mut Session) -> Result<u8,
 
     let code = if arguments.rollout.is_wanted() {
         let request = arguments.to_rollout(plan.id);
-        rollout::start(request, arguments.rollout.is_dry_run(), arguments.is_async, session).await?
+        let is_dry_run = arguments.rollout.is_dry_run();
+        rollout::start(request, &plan.shown_notices, is_dry_run, arguments.is_async, session)
+            .await?
     } else {
         if let Some(question) = &plan.question {
             session.confirm(question)?;
@@ -144,6 +146,8 @@ struct ReviewedPlan {
     question: Option<String>,
     /// Whether every targeted minion has returned for the plan, as far as this command has looked.
     is_complete: bool,
+    /// The notices that this command has printed with the plan.
+    shown_notices: Vec<String>,
 }
 
 impl ApplyArguments {
@@ -214,7 +218,12 @@ async fn choose_plan(
 
     let id = plan.resolve(session).await?;
     if matches!(plan, PlanRef::Full(_)) {
-        return Ok(ControlFlow::Continue(ReviewedPlan { id, question: None, is_complete: true }));
+        return Ok(ControlFlow::Continue(ReviewedPlan {
+            id,
+            question: None,
+            is_complete: true,
+            shown_notices: Vec::new(),
+        }));
     }
 
     let mut report = plan::fetch_changes(id, session).await?;
@@ -279,7 +288,12 @@ fn review(
     let minions = plural(report.changed_minions().len(), "minion");
     let question = Some(format!("This applies the changes above to {minions}."));
     let is_complete = report.missing.is_empty();
-    Ok(ControlFlow::Continue(ReviewedPlan { id, question, is_complete }))
+    Ok(ControlFlow::Continue(ReviewedPlan {
+        id,
+        question,
+        is_complete,
+        shown_notices: report.notices.clone(),
+    }))
 }
 
 /// Applies the current states to the target, also on the minions that connect within `queue`.

@@ -183,10 +183,16 @@ impl ListItem for PackageUpdate {
             Some(false) => "-",
             None => "?",
         };
-        vec![&self.name, &self.architecture, &self.version, class]
+        let mut fields: Vec<&str> = vec![&self.name, &self.architecture, &self.version, class];
+        fields.extend(self.successor.as_deref());
+        fields
     }
 
     fn from_fields(fields: &[&str]) -> Option<Self> {
+        let (fields, successor) = match fields {
+            [others @ .., successor] if others.len() == 4 => (others, Some(*successor)),
+            _ => (fields, None),
+        };
         let &[name, architecture, version, class @ ("security" | "-" | "?")] = fields else {
             return None;
         };
@@ -195,6 +201,7 @@ impl ListItem for PackageUpdate {
             architecture: architecture.into(),
             version: version.into(),
             is_security: (class != "?").then_some(class == "security"),
+            successor: successor.map(String::from),
         })
     }
 }

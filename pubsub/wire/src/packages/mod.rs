@@ -72,4 +72,7 @@ pub struct PackageUpdate {
     /// Whether this version or an older one that it includes is a security update. Null if the
     /// package manager cannot tell.
     pub is_security: Option<bool>,
+    /// The package that obsoletes the installed one, as `pkg.list_pkgs` would name it. `version` is
+    /// then a version of that package. Null if the update keeps the name.
+    pub successor: Option<String>,
 }

@@ -67,7 +67,7 @@ pub struct RolloutSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier_runs: Vec<EarlierRuns>,
     /// The ordinals of all minions of the plan, including those that are in no wave. The rollout
-    /// freezes those whose keys are still accepted.
+    /// freezes those whose keys are still accepted. A patch run omits the hosts that need nothing.
     #[serde(with = "bitmap")]
     pub minions: RoaringBitmap,
     /// The ordinals of the stock minions and attached hosts, if the rollout is guarded.
@@ -280,6 +280,10 @@ pub struct Rollout {
     /// Those of [`Self::undone`] on which some changes stay.
     #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty", with = "bitmap")]
     pub partly_undone: RoaringBitmap,
+    /// The minions that have refused the plan, and report no change. Only the count that operators
+    /// see relies on that report, so they are still among [`Self::changed`].
+    #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty", with = "bitmap")]
+    pub refused: RoaringBitmap,
     /// The minions that were offline at their turn, in their wave or in the rollback.
     #[serde(with = "bitmap")]
     pub absent: RoaringBitmap,
@@ -293,8 +297,8 @@ pub struct Rollout {
     pub paused_by: Option<String>,
     /// Whether the pause comes from the freeze of an environment, or from an orchestration. Such a
     /// pause ends when the rollout stops, so that it can roll back.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_paused_by_freeze: bool,
+    #[serde(default, rename = "is_paused_by_freeze", skip_serializing_if = "std::ops::Not::not")]
+    pub is_paused_indirectly: bool,
     /// The result of promoting the plan's staged revisions, if the rollout has succeeded with any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promotion: Option<Promotion>,
@@ -420,11 +424,6 @@ impl RolloutSpec {
         saltern_wire::patch::is_patch(PLAN, &self.keywords)
     }
 
-    /// Returns whether the plan is a patch run that may reboot its hosts.
-    pub fn may_reboot(&self) -> bool {
-        saltern_wire::patch::may_reboot(&self.keywords)
-    }
-
     /// Returns the number of minions that may be unfinished at the same time.
     pub fn unfinished_max(&self) -> u64 {
         self.concurrency.unwrap_or(self.budget)
@@ -540,11 +539,12 @@ impl Rollout {
             lost: RoaringBitmap::new(),
             undone: RoaringBitmap::new(),
             partly_undone: RoaringBitmap::new(),
+            refused: RoaringBitmap::new(),
             absent: RoaringBitmap::new(),
             frozen: RoaringBitmap::new(),
             unchecked: RoaringBitmap::new(),
             paused_by: None,
-            is_paused_by_freeze: false,
+            is_paused_indirectly: false,
             promotion: None,
             stop: None,
             interrupted: None,

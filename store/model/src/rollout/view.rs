@@ -41,7 +41,7 @@ pub struct RolloutSummary {
     pub wave_count: u32,
     /// The number of minions in the rollout.
     pub minions: u32,
-    /// The number of minions that have started to apply the plan.
+    /// The number of minions that have started to apply the plan, and have not refused it.
     pub changed: u32,
     /// The number of minions that count against the budget.
     pub failed: u32,

@@ -16,7 +16,7 @@ use super::{history, rollout, runner};
 use crate::command::Effect;
 use crate::error::StoreError;
 use crate::index::Index;
-use crate::machine::{ApplyError, Transaction, batch, files, names, open_work};
+use crate::machine::{ApplyError, Transaction, batch, files, freeze, names, open_work};
 use crate::table::orchestration as table;
 use crate::table::overlay::Read;
 use saltern_model::access::{Actor, Grant};
@@ -131,7 +131,7 @@ pub(super) fn start(
 
     // A child is paused and resumed with its parent.
     if record.summary.parent.is_none() && !start.test {
-        open_work::pause_orchestration_if_overtaken(tx, jid, &start.revisions)?;
+        open_work::pause_orchestration_if_overtaken(tx, jid, &request)?;
     }
     Ok(())
 }
@@ -212,7 +212,8 @@ fn commits_of(revisions: &Revisions) -> Vec<ObjectId> {
 
 /// Applies all of `change`, or nothing.
 ///
-/// Fails with `Limit` if its actions may succeed later.
+/// Fails with `Limit` if its actions may succeed later. Fails with `Conflict` if another rollout
+/// has just taken minions of its rollout; the leader then computes the step again without them.
 pub(super) fn step(
     tx: &mut Transaction<'_>,
     workflow: &Workflow,
@@ -224,6 +225,9 @@ pub(super) fn step(
     let actions = change.steps.iter().flat_map(|update| &update.actions);
     let actions: Vec<&Action> = actions.map(|(_, action)| action).collect();
     workflow::check_resources(tx, workflow, &actions)?;
+    if let Some(start) = &change.rollout {
+        freeze::check_no_rollout(tx.index, &start.spec.minions)?;
+    }
 
     // Nothing is refused from here on.
     store_compiled_states(tx, &mut record, change);

@@ -45,7 +45,8 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     let help = "The number of minions in active rollouts";
     register_gauge(registry, "rollout_minions", help, total(|rollout| rollout.minions));
 
-    let help = "The number of minions in active rollouts that have started to apply their plan";
+    let help =
+        "The number of minions in active rollouts that have started and not refused their plan";
     register_gauge(registry, "rollout_changed_minions", help, total(|rollout| rollout.changed));
 
     let help = "The number of minions in active rollouts that count against a failure budget";

@@ -53,7 +53,7 @@ impl Host {
     }
 
     /// Returns whether the minion is connected, but has stopped finding out about updates or has
-    /// never managed to.
+    /// failed at every attempt. A host that has never tried, as in shadow mode, is not stale.
     pub(crate) fn is_stale(&self) -> bool {
         use InventoryProblem::{Disabled, Failed, Invalid, OverQuota, Unsupported};
 
@@ -69,6 +69,13 @@ impl Host {
     /// Returns the minion's status with its reasons.
     pub(super) fn view(&self, details: HostDetails) -> MinionPatchStatus {
         let caveat = self.why_unknown(&self.summary).or_else(|| self.why_not_current());
+
+        // A zero is shown only if it is certain.
+        let is_current = caveat.is_none();
+        let all = self.summary.updates.filter(|counts| counts.total > 0 || is_current);
+        let security =
+            all.filter(|counts| counts.security > 0 || (is_current && counts.unclassified == 0));
+
         MinionPatchStatus {
             id: self.id.clone(),
             status: self.status(),
@@ -76,7 +83,8 @@ impl Host {
             reported: self.summary.reported,
             age_seconds: self.age_seconds(),
             installed: self.summary.reported.map(|_| self.summary.installed),
-            updates: self.summary.updates,
+            updates: all.map(|counts| counts.total),
+            security_updates: security.map(|counts| counts.security),
             running_kernel: details.running_kernel,
             reboot_reasons: details.reboot_reasons,
             outdated_services: details.outdated_services,
@@ -105,7 +113,7 @@ impl Host {
             packages.push(view(package, updates.get(&key).copied()));
         }
 
-        // Such an update replaces a package that has another name or architecture.
+        // Such an update replaces a package that has another architecture.
         for ((name, architecture), update) in unpaired {
             let absent = InstalledPackage { name, architecture, ..InstalledPackage::default() };
             packages.push(view(absent, Some(update)));
@@ -314,13 +322,16 @@ mod tests {
         host.summary.updates = Some(UpdateCounts::default());
         let counts = |host: &Host| {
             let view = host.view(HostDetails::default());
-            (view.update_count(), view.security_count())
+            (view.updates, view.security_updates)
         };
         assert_eq!(counts(&host), (Some(0), Some(0)));
 
         host.summary.error = Some("the signature has expired".into());
 
         assert_eq!(counts(&host), (None, None));
+
+        host.summary.updates = Some(UpdateCounts { total: 2, ..UpdateCounts::default() });
+        assert_eq!(counts(&host), (Some(2), None));
     }
 
     #[test]
@@ -339,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_has_every_update_even_if_its_package_has_a_new_name() {
+    fn a_list_has_every_update_even_if_its_package_is_not_installed() {
         let update = |name: &str| PackageUpdate { name: name.into(), ..Default::default() };
         let installed = vec![package("kernel", "1"), package("kernel", "2"), package("zsh", "1")];
 

@@ -91,7 +91,11 @@ fn lead(world: &World) -> (Driver, Presence) {
 
 /// Publishes a revision of the state tree whose id consists of `number`.
 pub(super) fn publish(world: &World, number: u8) {
-    let current = world.replica.tables().environment(TreeKind::Files, &Environment::base());
+    publish_in(world, Environment::base(), number);
+}
+
+fn publish_in(world: &World, environment: Environment, number: u8) {
+    let current = world.replica.tables().environment(TreeKind::Files, &environment);
     let source = Source {
         kind: SourceKind::Push,
         name: "main".into(),
@@ -103,7 +107,7 @@ pub(super) fn publish(world: &World, number: u8) {
     };
     let advance = Advance {
         tree: TreeKind::Files,
-        environment: Environment::base(),
+        environment,
         previous: current.map(|record| record.newest().version),
         commit: commit(number),
         sources: vec![source],

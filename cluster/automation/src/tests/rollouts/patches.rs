@@ -1,5 +1,5 @@
-//! Tests of the rules that only patch rollouts have: for hosts that run masters, and for reboots
-//! near the end of a window.
+//! Tests of the rules that only patch rollouts have: for hosts that run masters, and for the end
+//! of a window.
 
 use super::*;
 use saltern_delivery::watch::changes::planned_outcome;
@@ -186,7 +186,19 @@ async fn a_false_claim_does_not_keep_the_minions_of_another_rollout_frozen() {
 async fn a_master_host_without_updates_needs_no_other_voters() {
     let fleet = Fleet::new().await;
     let run = fleet.start(fleet.plan_patch(&[1, UP_TO_DATE], &[UP_TO_DATE], "never").await).await;
-    assert_eq!(run.offered(), [1, UP_TO_DATE]);
+    assert_eq!((run.offered(), run.view().summary.skipped), (vec![1], 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_host_without_updates_is_neither_the_canary_nor_skipped() {
+    let (fleet, _) = Fleet::with_follower().await;
+    let mut options = fleet.plan_patch(&[1, 2, UP_TO_DATE], &[1, 2], "never").await;
+    options["waves"] = json!(["1", "100%"]);
+
+    let run = fleet.start(options).await;
+
+    let summary = run.view().summary;
+    assert_eq!((run.offered(), summary.minions, summary.skipped), (vec![1], 2, 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -235,12 +247,12 @@ async fn a_claim_to_run_a_master_counts_only_in_a_patch_plan() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_patch_run_with_reboots_leaves_the_last_quarter_of_its_window_unused() {
+async fn only_a_patch_run_leaves_the_last_quarter_of_its_window_unused() {
     let (fleet, _) = Fleet::with_follower().await;
     fleet.pass_until(22).await;
     let mut runs = Vec::new();
-    for (minions, reboot) in [([1, 2], "never"), ([3, 4], "if-needed")] {
-        let mut options = fleet.plan_patch(&minions, &[], reboot).await;
+    for (minions, keywords) in [([1, 2], json!({})), ([3, 4], json!({ "patch": "all" }))] {
+        let mut options = fleet.plan_with(keywords, &minions, &[]).await;
         options["window"] = "night".into();
         options["concurrency"] = "1".into();
         runs.push(fleet.start(options).await);

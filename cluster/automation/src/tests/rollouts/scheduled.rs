@@ -2,11 +2,12 @@
 
 use super::*;
 use saltern_api_types::wording::run_outcome_text;
+use saltern_delivery::watch::changes::planned_outcome;
 use saltern_model::stock::StockKey;
 use saltern_store::gateway::GatewayCommand;
 use saltern_wire::freeze::RunSource;
-use saltern_wire::patch::{PATCHED_TAG, RUNS_MASTER_KEY};
-use saltern_wire::plan::FAULTY_KEY;
+use saltern_wire::patch::{PATCHED_TAG, REBOOT_TAG, RUNS_MASTER_KEY};
+use saltern_wire::plan::{DRY_RUN_ONLY_KEY, FAULTY_KEY, REFUSED_KEY};
 use saltern_wire::stock::STOCK_KEY;
 use std::ops::RangeInclusive;
 
@@ -77,6 +78,27 @@ impl Fleet {
     /// Returns the newest line of the schedule's history.
     fn last_occurrence(&self) -> String {
         run_outcome_text(&self.world.replica.tables().last_run_of(&id("shop")).unwrap())
+    }
+
+    /// Accepts web-9 as a stock minion.
+    fn add_stock_minion(&self) {
+        let key = StockKey("key".into());
+        let keys = vec![(web(9), key.fingerprint())];
+        let submit = GatewayCommand::Submit { minion: web(9), key, source: None };
+        self.apply(Command::Gateway(submit)).unwrap();
+        self.apply(Command::Key(KeyCommand::Accept { keys, by: "ann".into() })).unwrap();
+    }
+
+    /// Returns a plan in several parts, which counts once a master has summarized it.
+    async fn return_large_plan(&self, number: u32, changes: Value) {
+        let mut large = planned(Value::Null);
+        large[PATCHED_TAG]["changes"] = changes;
+        self.return_plan(number..=number, large).await;
+
+        let plan = self.runner_plans()[0].jid;
+        let summary = self.world.replica.tables().summarize_parts(plan, Ordinal(number));
+        let returns = vec![(Ordinal(number), summary.unwrap().unwrap())];
+        self.apply(Command::Job(JobCommand::Record { returns })).unwrap();
     }
 
     fn freeze_automatic_runs(&self, minions: RangeInclusive<u32>) {
@@ -226,18 +248,72 @@ async fn broken_slow_and_lying_minions_fail_the_call_but_do_not_hold_up_the_othe
 
 #[tokio::test(start_paused = true)]
 async fn one_huge_plan_does_not_keep_the_updates_from_the_others() {
-    let fleet = Fleet::planning(&hourly("patch.run", json!({ "all": true }))).await;
-    let mut huge = planned(Value::Null);
-    huge[PATCHED_TAG]["changes"] = json!({ "a": "\u{1}".repeat(6 << 20) });
+    roll_out_beside_huge_plan(&hourly("patch.run", json!({ "all": true }))).await;
+}
 
-    // A return in several parts counts once a master has summarized it.
-    fleet.return_plan(1..=1, huge).await;
-    let plan = fleet.runner_plans()[0].jid;
-    let summary = fleet.world.replica.tables().summarize_parts(plan, Ordinal(1)).unwrap().unwrap();
-    fleet.apply(Command::Job(JobCommand::Record { returns: vec![(Ordinal(1), summary)] })).unwrap();
+#[tokio::test(start_paused = true)]
+async fn one_huge_plan_does_not_keep_the_states_from_the_others() {
+    roll_out_beside_huge_plan(&states()).await;
+}
+
+/// Checks that a huge plan of web-1 fails only that minion in the schedule of `config`.
+async fn roll_out_beside_huge_plan(config: &Value) {
+    let fleet = Fleet::planning(config).await;
+    fleet.return_large_plan(1, json!({ "a": "\u{1}".repeat(6 << 20) })).await;
     fleet.return_plan(2..=8, planned(Value::Null)).await;
 
-    assert_eq!(fleet.only_run().offered(), [2]);
+    let run = fleet.only_run();
+    run.succeed().await;
+
+    assert_has(&fleet.last_occurrence(), "7 minions changed; failed in the plan: web-1");
+    assert!(planned_outcome(run.tables(), run.view().summary.plan, Ordinal(1)).unwrap().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_minion_that_allows_only_dry_runs_is_left_out_by_name() {
+    let fleet = Fleet::planning(&states()).await;
+    let mut in_test_mode = planned(Value::Null);
+    in_test_mode[PATCHED_TAG][DRY_RUN_ONLY_KEY] = true.into();
+
+    fleet.return_plan(1..=1, in_test_mode).await;
+    fleet.return_plan(2..=8, planned(Value::Null)).await;
+    fleet.only_run().succeed().await;
+
+    assert_has(&fleet.call_result().to_string(), "7 minions changed; left out: web-1");
+    assert_eq!(fleet.call_result()["result"], true);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_minion_that_refuses_its_plan_has_failed_but_has_not_changed() {
+    let refused = json!({ "result": false, "changes": {}, REFUSED_KEY: true });
+    let broken = json!({ "result": false, "changes": { "a": 1 } });
+    for (returned, changed) in [
+        (json!(["Refused: make a new plan"]), 0),
+        (json!({ "a_|-a_|-a_|-a": refused }), 0),
+        (planned(false.into()), 0),
+        (json!({ "a_|-a_|-a_|-a": refused, "b_|-b_|-b_|-b": broken }), 1),
+        (json!({ PATCHED_TAG: broken }), 1),
+        (json!("crashed"), 1),
+    ] {
+        let fleet = Fleet::planned(&states()).await;
+        let run = fleet.only_run();
+        run.accept(1);
+
+        record(&fleet.world, run.job().jid, 1, false, returned.clone());
+
+        let summary = run.view().summary;
+        assert_eq!((summary.changed, summary.failed), (changed, 1), "{returned}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_patch_rollout_leaves_the_warning_about_health_checks_to_its_plan() {
+    let fleet = Fleet::planned(&hourly("patch.run", json!({ "all": true }))).await;
+    let run = fleet.only_run();
+
+    run.succeed().await;
+
+    assert!(!run.view().notices.concat().contains("health checks"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -274,11 +350,7 @@ async fn hosts_that_cannot_be_patched_are_named_and_cause_no_rollout() {
 #[tokio::test(start_paused = true)]
 async fn a_patch_run_names_stock_minions_as_left_out_and_succeeds() {
     let fleet = Fleet::new().await;
-    let key = StockKey("key".into());
-    let keys = vec![(web(9), key.fingerprint())];
-    let submit = GatewayCommand::Submit { minion: web(9), key, source: None };
-    fleet.apply(Command::Gateway(submit)).unwrap();
-    fleet.apply(Command::Key(KeyCommand::Accept { keys, by: "ann".into() })).unwrap();
+    fleet.add_stock_minion();
     fleet.world.push(&hourly("patch.run", json!({ "all": true })));
     fleet.pass(2).await;
 
@@ -518,4 +590,105 @@ async fn wrong_arguments_are_refused_when_the_schedule_is_pushed() {
     let mut as_job = states();
     as_job["schedule"]["shop"]["tgt"] = "*".into();
     assert_has(&refusal(&as_job), "move `tgt` and its options into `kwargs`");
+}
+
+#[tokio::test(start_paused = true)]
+async fn plans_that_are_too_large_to_be_shown_together_are_rolled_out() {
+    let fleet = Fleet::planning(&states()).await;
+
+    // Each takes 7.5 MB as JSON.
+    for number in 1..=5 {
+        let changes = json!({ "a": "\u{1}".repeat(1_250_000), "b": number });
+        fleet.return_large_plan(number, changes).await;
+    }
+    fleet.return_plan(6..=8, planned(Value::Null)).await;
+
+    assert_eq!(fleet.only_run().offered(), [1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stock_minion_that_cannot_be_checked_is_left_out_by_name() {
+    for (kwargs, checks) in
+        [(json!({}), json!(["a.test.yaml"])), (json!({ "healthy_for": "1s" }), json!([]))]
+    {
+        let fleet = Fleet::new().await;
+        fleet.add_stock_minion();
+        fleet.world.push(&hourly("rollout.run", kwargs));
+        fleet.pass(2).await;
+        let mut of_stock = planned(Value::Null);
+        of_stock[PATCHED_TAG][STOCK_KEY] = checks;
+
+        fleet.return_plan(9..=9, of_stock).await;
+        fleet.return_plan(1..=8, planned(Value::Null)).await;
+        fleet.only_run().succeed().await;
+
+        assert_has(&fleet.call_result().to_string(), "8 minions changed; left out: web-9");
+        assert_eq!(fleet.call_result()["result"], true);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn of_two_calls_that_finish_planning_together_one_goes_ahead_without_the_common_host() {
+    let fleet = Fleet::new().await;
+    for target in ["web-[12]", "web-[23]"] {
+        let call = json!({ "function": "rollout.run", "arguments": [target] });
+        fleet.call_as(admin("ann"), call).await.unwrap();
+    }
+
+    let plans = fleet.runner_plans();
+    for (position, number) in [(0, 1), (0, 2), (1, 2), (1, 3)] {
+        record(&fleet.world, plans[position].jid, number, true, planned(Value::Null));
+    }
+    fleet.pass(30).await;
+
+    let mut sizes = Vec::from_iter(fleet.runs().iter().map(|run| run.view().summary.minions));
+    sizes.sort_unstable();
+    assert_eq!(sizes, [1, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_leader_allows_time_for_a_reboot_only_if_the_plan_has_one() {
+    for (tag, failed) in [(REBOOT_TAG, 0), (PATCHED_TAG, 1)] {
+        let config = hourly("rollout.run", json!({ "time_limit": "none" }));
+        let mut fleet = Fleet::planning(&config).await;
+        fleet.return_plan(1..=8, json!({ tag: { "result": null, "changes": {} } })).await;
+        fleet.only_run().accept(1);
+
+        fleet.driver = Driver::start(fleet.world.context());
+        pass(600).await;
+        assert_eq!(fleet.only_run().view().summary.failed, failed);
+
+        pass(1800).await;
+        assert_eq!(fleet.only_run().view().summary.failed, 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn resuming_a_call_keeps_the_pause_of_the_job_of_its_wave() {
+    let fleet = Fleet::planned(&states()).await;
+    let run = fleet.only_run();
+    let wave = run.job().jid;
+
+    for (jid, paused) in [(wave, true), (fleet.call_id(), true), (fleet.call_id(), false)] {
+        fleet.apply(Command::Job(JobCommand::Pause { jid, paused, by: "bob".into() })).unwrap();
+    }
+
+    assert_eq!(run.view().summary.waiting_for, Some(RolloutWait::PausedJob { jid: wave }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_freeze_of_a_limited_token_pauses_a_call_that_names_the_environment() {
+    let fleet = Fleet::new().await;
+    let environment: Environment = serde_json::from_value(json!("prod")).unwrap();
+    publish_in(&fleet.world, environment.clone(), 3);
+    fleet.world.push(&hourly("rollout.run", json!({ "saltenv": "prod" })));
+    fleet.pass(2).await;
+
+    let token = fleet.token(json!({ "push": ["+files/prod"] }));
+    let freeze = FilesCommand::Freeze { tree: TreeKind::Files, environment, reason: "bad".into() };
+    fleet.world.replica.apply_as(Some(token), Command::Files(freeze), None).applied.unwrap();
+    fleet.return_plan(1..=8, planned(Value::Null)).await;
+
+    let call = fleet.world.replica.tables().stored_orchestration(fleet.call_id()).unwrap().unwrap();
+    assert!(call.record.summary.paused_by.is_some() && fleet.runs().is_empty());
 }

@@ -19,6 +19,7 @@ schedule:
 tests_in_network! {
     a_scheduled_run_reboots_each_host_once_although_the_leader_dies_in_each_wave: kill_leaders();
     a_host_does_not_reboot_after_its_window_has_closed: close_window();
+    a_host_installs_nothing_if_its_window_closes_while_it_waits: close_window_in_queue();
     a_limited_token_needs_the_permissions_to_patch_and_to_reboot: use_tokens();
     the_checks_after_a_reboot_wait_for_a_slow_service: start_slowly();
     a_host_fails_if_its_reboot_has_not_helped: need_another_reboot();
@@ -87,6 +88,26 @@ async fn close_window() -> anyhow::Result<()> {
     fleet.start_patch("*", options)?;
     fleet.run("saltern rollout follow last")?;
     assert_eq!(fleet.reboots().await?, ["1"]);
+    Ok(())
+}
+
+async fn close_window_in_queue() -> anyhow::Result<()> {
+    let fleet = Fleet::start(1, 1).await?;
+    fleet.publish("shop", 2, "")?;
+    push_automation(&fleet, WINDOW)?;
+    fleet.run("saltern automation pause night")?;
+    fleet.start_patch("*", "--waves --window night")?;
+
+    // Another state run holds the lock when the host gets its turn.
+    fleet.run(&format!("saltern run --async web-1 state.single cmd.run 'name={PAUSES}'"))?;
+    fleet.hosts[0].wait_for_script("test -e /run/paused").await?;
+    fleet.run("saltern automation resume night")?;
+    fleet.wait_for_rollout("last", |view| view.summary.changed == 1).await?;
+    fleet.run("saltern automation pause night")?;
+    fleet.hosts[0].resume().await?;
+
+    fleet.expect("saltern rollout follow last", 1, &["'night' has closed"])?;
+    assert_eq!(fleet.versions().await?, ["1"]);
     Ok(())
 }
 

@@ -86,8 +86,9 @@ async fn upgrade_minion() -> anyhow::Result<()> {
     let old_agent = host.machine.run(agent).await?;
     fleet.publish("saltern-minion", 2, &postinst)?;
     fleet.publish("shop", 2, &format!("{agent} > /srv/agent"))?;
-    fleet.run("saltern apply web-1 --patch all --reboot always --waves --yes")?;
+    let output = fleet.run("saltern apply web-1 --patch all --reboot always --waves --yes")?;
 
+    assert_eq!(output.matches("has no health checks").count(), 1);
     assert_ne!(host.machine.run("cat /srv/agent").await?, old_agent);
     let packages = "dpkg-query -W -f '${db:Status-Abbrev}${Version} ' saltern-minion shop";
     assert_eq!(host.machine.run(packages).await?, "ii 2 ii 2");

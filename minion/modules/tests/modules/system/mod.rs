@@ -15,7 +15,7 @@ mod nftables;
 mod patching;
 mod ps_and_disk;
 mod refusals;
-mod repositories;
+pub mod repositories;
 pub mod scenarios;
 mod settings;
 mod ssh_auth;

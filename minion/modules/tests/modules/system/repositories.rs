@@ -124,8 +124,12 @@ fn changes_name_what_differs_from_the_existing_line() {
 
 #[test]
 fn a_zypper_repository_gets_the_settings_that_zypper_would_write() {
-    let host = host("Suse", "mkdir -p etc/zypp/repos.d");
-    let own = json!({"name": "own", "baseurl": "http://a"});
+    edit_zypper_repository(&host("Suse", "mkdir -p etc/zypp/repos.d"), "http://a", || ());
+}
+
+/// Adds and edits the repository `own` at `url`, calls `read_back`, and removes it.
+pub fn edit_zypper_repository(host: &Sandbox, url: &str, read_back: impl FnOnce()) {
+    let own = json!({"name": "own", "baseurl": url});
     assert_eq!(host.assert_converges("pkgrepo.managed", own.clone()), json!({"repo": "own"}));
 
     let settings = json!({"refresh": true, "priority": 5, "gpgcheck": false, "cache": true});
@@ -133,10 +137,13 @@ fn a_zypper_repository_gets_the_settings_that_zypper_would_write() {
     assert_eq!(changes["gpgcheck"], json!({"old": null, "new": false}));
     assert_eq!(
         host.sh("cat etc/zypp/repos.d/own.repo"),
-        "[own]\nname=own\nenabled=1\nautorefresh=1\nbaseurl=http://a\npriority=5\ngpgcheck=0\n\
-         keeppackages=1"
+        format!(
+            "[own]\nname=own\nenabled=1\nautorefresh=1\nbaseurl={url}\npriority=5\ngpgcheck=0\n\
+             keeppackages=1"
+        )
     );
     assert_eq!(host.call("pkg.list_repos")["own"]["enabled"], true);
+    read_back();
 
     for (arguments, expected_error) in [
         (json!({"name": "b"}), "cannot create a zypper repository without a URL; specify baseurl"),
@@ -182,42 +189,42 @@ fn a_repository_is_written_only_with_its_key() {
 
 #[test]
 fn a_section_of_dnf_keeps_what_the_state_does_not_name() {
+    edit_dnf_repositories(&host("RedHat", "mkdir etc/yum.repos.d"), "http://c", || ());
+}
+
+/// Disables the repository `a` beside `b`, and adds `c` with `url` as its second mirror. Then calls
+/// `read_back`, and removes `b` and `c`.
+pub fn edit_dnf_repositories(host: &Sandbox, url: &str, read_back: impl FnOnce()) {
     // The file `all.repo` starts with the two repositories `a` and `b`.
-    let host = host(
-        "RedHat",
-        r"mkdir etc/yum.repos.d; printf '[a]\nmirrorlist = m\npassword=p\n\n[b]\nname = b\n' > etc/yum.repos.d/all.repo",
+    host.sh(
+        r"printf '[a]\nmirrorlist = m\npassword=p\n\n[b]\nname = b\n' > etc/yum.repos.d/all.repo",
     );
     host.assert_in_sync("pkgrepo.managed", json!({"name": "a", "mirrorlist": "m"}));
     host.assert_converges(
         "pkgrepo.managed",
-        json!({"name": "a", "baseurl": "u", "gpgcheck": true, "enabled": false}),
+        json!({"name": "a", "baseurl": "http://a", "gpgcheck": true, "enabled": false}),
     );
+    let mirrors = format!("{url}/missing\n{url}\n");
     host.assert_converges(
         "pkgrepo.managed",
-        json!({"name": "c", "baseurl": "v\nw\n", "humanname": "C", "comments": ["why"]}),
+        json!({"name": "c", "baseurl": mirrors, "humanname": "C", "comments": ["why"]}),
     );
 
     // In `a`, `baseurl` has replaced `mirrorlist`, and `password` remains. `b` is untouched, and
     // `c` is new.
-    let expected = "[a]\n\
-                    password=p\n\
-                    baseurl=u\n\
-                    gpgcheck=1\n\
-                    enabled=0\n\n\
-                    [b]\n\
-                    name = b\n\
-                    [c]\n\
-                    name=C\n\
-                    baseurl=v\n w\n\
-                    enabled=1\n\
-                    # why";
+    let expected = format!(
+        "[a]\npassword=p\nbaseurl=http://a\ngpgcheck=1\nenabled=0\n\n\
+         [b]\nname = b\n\
+         [c]\nname=C\nbaseurl={url}/missing\n {url}\nenabled=1\n# why"
+    );
     assert_eq!(host.sh("cat etc/yum.repos.d/*").trim(), expected);
+    read_back();
 
     host.assert_converges("pkgrepo.absent", json!({"name": "b"}));
     host.assert_converges("pkgrepo.absent", json!({"name": "c"}));
-    let listed = json!({
-        "a": {"baseurl": "u", "gpgcheck": "1", "enabled": "0", "file": "/etc/yum.repos.d/all.repo"},
-    });
+    let listed = json!({"a": {
+        "baseurl": "http://a", "gpgcheck": "1", "enabled": "0", "file": "/etc/yum.repos.d/all.repo",
+    }});
     assert_eq!(host.call("pkg.list_repos"), listed);
     host.assert_fails_unchanged(
         "pkgrepo.managed",

@@ -33,7 +33,8 @@ const QUORUM_RETRIES: u32 = 30;
 impl Rendering<'_> {
     /// Returns the high data of `patch`.
     ///
-    /// Fails if the health checks cannot be loaded, or if a real run does not get its plan.
+    /// Fails if the health checks cannot be loaded, or if a real run does not get its plan
+    /// while the window is open.
     pub(super) fn declare_patch(&self, patch: &Patch) -> Result<Value, StateRunError> {
         // Checks that cannot be loaded would otherwise fail the host after it has been changed.
         let has_checks = self.engine.has_health_checks(self.options.args).map_err(|error| {
@@ -53,6 +54,15 @@ impl Rendering<'_> {
         } else {
             let planned = self.engine.fetch_patch();
             let planned = planned.map_err(|reason| refuse(format!("{REFUSED_PREFIX}{reason}")))?;
+
+            // The window was open at this host's turn, but the run may have waited for another.
+            if let Some(window) = &planned.closed_window {
+                return Err(refuse(format!(
+                    "{REFUSED_PREFIX}the window '{window}' has closed before the installation \
+                     could begin; patch the host again"
+                )));
+            }
+
             arguments.push(json!({"planned": planned.changes}));
             may_reboot &= planned.may_reboot;
         }

@@ -39,8 +39,8 @@ use saltern_modules::{FunctionError, FunctionOutput, Invocation};
 use saltern_sls::compile::{Low, State};
 use saltern_sls::run::{FinishedState, StateCall};
 use saltern_wire::plan::{
-    CAUSE_KEY, DEPLOY, DEPLOYMENT_PARAMETERS, FAULTY_KEY, HASH_KEY, LEFTOVERS_KEY, PlanId,
-    already_applied, deployment_scope,
+    CAUSE_KEY, DEPLOY, DEPLOYMENT_PARAMETERS, DRY_RUN_ONLY_KEY, FAULTY_KEY, HASH_KEY,
+    LEFTOVERS_KEY, PlanId, already_applied, deployment_scope,
 };
 use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::undo::IRREVERSIBLE_KEY;
@@ -174,12 +174,17 @@ impl Applying<'_> {
         let remote = self.engine.run_context.remote.as_ref();
         let may_be_stale = remote.is_some_and(|remote| remote.has_stale_environments());
         let has_warnings = !self.engine.run_context.notes.warnings().is_empty();
+        let is_dry_run_only = self.engine.run_context.notes.is_dry_run_only.get();
+        let has_notes = may_be_stale || has_warnings || is_dry_run_only || !leftovers.is_empty();
         if let Some(results) = returned.value.as_object_mut() {
-            if results.is_empty() && (may_be_stale || has_warnings || !leftovers.is_empty()) {
+            if results.is_empty() && has_notes {
                 results.insert(EMPTY_PLAN_TAG.into(), empty_plan_entry(run_digest));
             }
             if let Some(first) = results.values_mut().next().filter(|_| !leftovers.is_empty()) {
                 first[LEFTOVERS_KEY] = json!(leftovers);
+            }
+            if let Some(first) = results.values_mut().next().filter(|_| is_dry_run_only) {
+                first[DRY_RUN_ONLY_KEY] = true.into();
             }
         }
 

@@ -79,8 +79,8 @@ pub(super) fn minion_lines(minion: &MinionPatchStatus) -> Vec<String> {
     let Some(installed) = minion.installed else { return Vec::new() };
 
     let mut counts = vec![plural(installed, "package")];
-    counts.extend(minion.update_count().map(|count| plural(count, "pending update")));
-    let security = minion.security_count().filter(|count| *count > 0);
+    counts.extend(minion.updates.map(|count| plural(count, "pending update")));
+    let security = minion.security_updates.filter(|count| *count > 0);
     counts.extend(security.map(|count| format!("{count} for security")));
 
     let age = match minion.age_seconds {
@@ -146,8 +146,8 @@ impl Printable for Statuses<'_> {
             table.row([
                 minion.id.to_string(),
                 minion.status.as_str().to_owned(),
-                number(minion.update_count()),
-                number(minion.security_count()),
+                number(minion.updates),
+                number(minion.security_updates),
                 age_text(minion.age_seconds),
                 minion.details(),
             ]);
@@ -170,9 +170,10 @@ mod tests {
                 1 => ("unknown", Some("the minion is offline"), vec![]),
                 _ => ("reboot_needed", None, vec![format!("kernel {number}")]),
             };
+            let pending = caveat.is_none().then_some(0);
             let minion = json!({
                 "id": format!("web-{number}"), "status": status, "caveat": caveat, "age_seconds": 5,
-                "updates": {"total": 0, "security": 0, "unclassified": 0},
+                "updates": pending, "security_updates": pending,
                 "running_kernel": "=1+1", "reboot_reasons": reasons, "outdated_services": [],
             });
             serde_json::from_value(minion).expect("a status")

@@ -237,11 +237,12 @@ pub(super) async fn show(id: JobId, session: &mut Session) -> Result<u8, CliErro
 }
 
 /// Shows the waves, asks for confirmation, starts the rollout and follows it. Returns the exit
-/// code.
+/// code. The `shown_notices` of the plan are not repeated.
 ///
 /// Fails if the operator declines, a request fails, or output cannot be written.
 pub(super) async fn start(
     mut request: RolloutRequest,
+    shown_notices: &[String],
     is_dry_run: bool,
     is_async: bool,
     session: &mut Session,
@@ -253,14 +254,16 @@ pub(super) async fn start(
     let response = session.client.send_with_id(PreviewRollout.body(&request), None).await;
     if !(is_confirmed && matches!(response, Err(ClientError::Refused { .. }))) {
         let preview: RolloutPreview = session.unwrap_response(response?)?;
+        let mut notices = preview.notices.clone();
+        notices.retain(|notice| !shown_notices.contains(notice));
         if is_dry_run {
             session.screen.show(&preview)?;
-            session.show_notices(&preview.notices)?;
+            session.show_notices(&notices)?;
             return Ok(0);
         }
 
         session.screen.note(pages::describe_preview(&preview).trim_end())?;
-        session.show_notices(&preview.notices)?;
+        session.show_notices(&notices)?;
         if !is_confirmed {
             let minions = plural(preview.waves.iter().map(Vec::len).sum::<usize>(), "minion");
             session.confirm(&format!("This applies plan {} to {minions}.", preview.plan))?;

@@ -29,9 +29,9 @@ use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{JobId, LogicalTime};
 use std::time::Duration;
 
-/// The longest time before the end of its window in which a patch run with reboots starts no
-/// minion. Most hosts install their updates within it, and so reboot while the window is open.
-const REBOOT_MARGIN_MAX: Duration = Duration::from_secs(15 * 60);
+/// The longest time before the end of its window in which a patch run starts no minion. A host
+/// fails unless it begins to install and to reboot in the window, and most do both within this.
+const PATCH_MARGIN_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// The next step for the master hosts of a rollout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,11 +95,11 @@ pub(in crate::machine) fn ignores_window(job: &Job) -> bool {
 }
 
 /// Returns whether the window of `rollout`, if it has one, lets a minion start the plan at `now`.
-/// A patch run with reboots leaves the last quarter unused, up to [`REBOOT_MARGIN_MAX`].
+/// A patch run leaves the last quarter unused, up to [`PATCH_MARGIN_MAX`].
 pub(crate) fn is_in_window(index: &Index, rollout: &Rollout, now: LogicalTime) -> bool {
     let Some(name) = &rollout.spec.request.window else { return true };
-    let length = window::length(index, name).filter(|_| rollout.spec.may_reboot());
-    let margin = (length.unwrap_or_default() / 4).min(REBOOT_MARGIN_MAX);
+    let length = window::length(index, name).filter(|_| rollout.spec.is_patch());
+    let margin = (length.unwrap_or_default() / 4).min(PATCH_MARGIN_MAX);
 
     window::is_open(index, name, now.plus(margin))
 }

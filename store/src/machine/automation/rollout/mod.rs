@@ -29,7 +29,7 @@ pub use budget::MasterTurn;
 pub(in crate::machine) use budget::{admit, ignores_window};
 pub(crate) use budget::{awaited, frozen, held_back, is_dropped, is_in_window, master_turn};
 pub(in crate::machine) use stages::{
-    lose_given_up, lose_unreachable, record_last_results, record_undone, review,
+    lose_given_up, lose_unreachable, record_last_results, record_refused, record_undone, review,
 };
 pub(super) use step::step;
 
@@ -299,9 +299,9 @@ pub(super) fn apply_control(
     let mut rollout = find(tx.index, id)?.clone();
     check_status(&rollout, control)?;
 
-    // An operator who pauses the rollout again takes over the pause of a freeze.
-    if matches!(control, RolloutControl::Pause | RolloutControl::Resume) {
-        rollout.is_paused_by_freeze = false;
+    // An operator who pauses the rollout again takes over an indirect pause.
+    if control == RolloutControl::Pause {
+        rollout.is_paused_indirectly = false;
     }
 
     match control {
@@ -316,17 +316,14 @@ pub(super) fn apply_control(
             rollout.paused_by = Some(by.to_owned());
             announce(tx, &rollout, "paused", Some(by));
         }
-        RolloutControl::Resume if rollout.paused_by.is_some() => {
-            rollout.paused_by = None;
-            announce(tx, &rollout, "resumed", Some(by));
-        }
+        RolloutControl::Resume => lift_pause(tx, &mut rollout, by),
         RolloutControl::Kill => stages::abort(tx, &mut rollout, StopReason::Killed(by.to_owned()))?,
         RolloutControl::Unfreeze if freeze::is_owned_by_rollout(tx.index, id) => {
             freeze::lift_for_rollout(tx, id);
             rollout.unfrozen = Some(tx.time);
             announce(tx, &rollout, "unfrozen", Some(by));
         }
-        RolloutControl::Pause | RolloutControl::Resume | RolloutControl::Unfreeze => {}
+        RolloutControl::Pause | RolloutControl::Unfreeze => {}
     }
 
     // An operator may also have paused the current job by its own id.
@@ -341,13 +338,14 @@ pub(super) fn apply_control(
     Ok(())
 }
 
-/// Pauses the rollout `id` because the operator `by` has frozen an environment of its plan, and
-/// withdraws the turns that its minions have not taken. The rollout must not have stopped.
-pub(in crate::machine) fn pause_for_freeze(tx: &mut Transaction<'_>, id: JobId, by: &str) {
+/// Pauses the rollout `id` because the operator `by` has frozen an environment of its plan or
+/// paused its orchestration, and withdraws the turns that its minions have not taken. The rollout
+/// must not have stopped.
+pub(in crate::machine) fn pause_indirectly(tx: &mut Transaction<'_>, id: JobId, by: &str) {
     let Some(mut rollout) = tx.index.automations.rollouts.get(&id).cloned() else { return };
     if rollout.paused_by.is_none() {
         rollout.paused_by = Some(by.to_owned());
-        rollout.is_paused_by_freeze = true;
+        rollout.is_paused_indirectly = true;
         announce(tx, &rollout, "paused", Some(by));
     }
 
@@ -358,7 +356,8 @@ pub(in crate::machine) fn pause_for_freeze(tx: &mut Transaction<'_>, id: JobId, 
 }
 
 /// Pauses or resumes the rollout `id` together with its orchestration. As with a freeze, the pause
-/// never holds up a rollback, and a pause that an operator has taken over stays.
+/// never holds up a rollback, and a pause that an operator has taken over stays. So does a pause
+/// of the current job.
 pub(super) fn set_paused_with_parent(
     tx: &mut Transaction<'_>,
     id: JobId,
@@ -367,14 +366,26 @@ pub(super) fn set_paused_with_parent(
 ) -> Result<(), StoreError> {
     let Some(rollout) = tx.index.automations.rollouts.get(&id) else { return Ok(()) };
     if paused && rollout.stop.is_none() {
-        pause_for_freeze(tx, id, by);
-    } else if !paused
-        && rollout.is_paused_by_freeze
-        && let Err(ApplyError::Store(error)) = apply_control(tx, id, RolloutControl::Resume, by)
-    {
-        return Err(error);
+        pause_indirectly(tx, id, by);
+    } else if !paused && rollout.is_paused_indirectly && !rollout.has_ended() {
+        let mut rollout = rollout.clone();
+        lift_pause(tx, &mut rollout, by);
+
+        let current = rollout.current_job().map(|job| job.jid);
+        store(tx, rollout);
+        if let Some(jid) = current {
+            job::close_if_done(tx, jid)?;
+        }
     }
     Ok(())
+}
+
+/// Lifts the pause of `rollout`, if it has one, on behalf of the operator `by`.
+fn lift_pause(tx: &mut Transaction<'_>, rollout: &mut Rollout, by: &str) {
+    rollout.is_paused_indirectly = false;
+    if rollout.paused_by.take().is_some() {
+        announce(tx, rollout, "resumed", Some(by));
+    }
 }
 
 /// Checks that the status of `rollout` allows `control`.

@@ -94,17 +94,39 @@ pub(in crate::machine) fn record_undone(
     ordinal: Ordinal,
     run: &RunSummary,
 ) {
-    let has_job = |rollout: &&Rollout| {
-        rollout.jobs.iter().any(|job| job.jid == jid && job.purpose == JobPurpose::Apply)
-    };
-    let owner = tx.index.automations.rollouts.values().find(has_job).cloned();
-    let Some(mut rollout) = owner else { return };
+    let Some(mut rollout) = owner_of_wave(tx, jid) else { return };
 
     rollout.undone.insert(ordinal.0);
     if run.is_undo_partial {
         rollout.partly_undone.insert(ordinal.0);
     }
     store(tx, rollout);
+}
+
+/// Records whether the minion `ordinal` has refused the job `jid` without a change, if that applies
+/// the plan of a rollout. A later return can replace a refusal.
+pub(in crate::machine) fn record_refused(
+    tx: &mut Transaction<'_>,
+    jid: JobId,
+    ordinal: Ordinal,
+    is_refused: bool,
+) {
+    let Some(mut rollout) = owner_of_wave(tx, jid) else { return };
+
+    if is_refused {
+        rollout.refused.insert(ordinal.0);
+    } else {
+        rollout.refused.remove(ordinal.0);
+    }
+    store(tx, rollout);
+}
+
+/// Returns a copy of the rollout whose plan the job `jid` applies. The job may have closed.
+fn owner_of_wave(tx: &Transaction<'_>, jid: JobId) -> Option<Rollout> {
+    let has_job = |rollout: &&Rollout| {
+        rollout.jobs.iter().any(|job| job.jid == jid && job.purpose == JobPurpose::Apply)
+    };
+    tx.index.automations.rollouts.values().find(has_job).cloned()
 }
 
 /// Counts a minion as lost if it may be running a rollout's current job `jid`, and will never
@@ -277,7 +299,7 @@ pub(super) fn stop(tx: &mut Transaction<'_>, rollout: &mut Rollout, reason: Stop
         rollout.stop = Some(Stop { time: tx.time, reason });
 
         // The plan cannot spread any more, and a freeze must not hold up the rollback.
-        if std::mem::take(&mut rollout.is_paused_by_freeze) {
+        if std::mem::take(&mut rollout.is_paused_indirectly) {
             rollout.paused_by = None;
         }
         announce(tx, rollout, "stopping", None);

@@ -94,6 +94,7 @@ fn pacman_reports_updates_without_refreshing_its_own_database() {
             architecture: "any".into(),
             version: "2.0-1".into(),
             is_security: None,
+            successor: None,
         };
         assert_eq!(refreshed.updates, Some(vec![update]), "{refreshed:?}");
         assert!(refreshed.installed[0].is_held && refreshed.error.is_none(), "{refreshed:?}");

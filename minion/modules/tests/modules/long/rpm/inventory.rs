@@ -37,9 +37,31 @@ fn an_update_that_includes_a_missing_fix_is_a_security_update() {
 
         let expected = json!({
             "broken 2-1": true, "fixed 3-1": false, "held 2-1": true, "hidden 1:3-1": true,
-            "new 2-1": true, "plain 2-1": false, "python3.11 2-1": true,
+            "old 2-1": true, "plain 2-1": false, "python3.11 2-1": true,
         });
         assert_eq!(host.updates(), expected);
+    });
+}
+
+#[test]
+fn a_successor_is_the_update_of_each_package_that_it_obsoletes() {
+    with_each_manager(|host| {
+        host.publish(
+            "have one 5; have two 1; build new 2 'Obsoletes: one two'
+            have part 1; have whole 1; build whole 2 'Obsoletes: part'
+            have split 1; build left 2 'Obsoletes: split'; build right 2 'Obsoletes: split'",
+        );
+
+        let updates = host.report(true).updates.unwrap().into_iter();
+        let successors = Vec::from_iter(updates.map(|update| (update.name, update.successor)));
+        let expected = json!([
+            ["one", "new"],
+            ["part", "whole"],
+            ["split", "left"],
+            ["two", "new"],
+            ["whole", null],
+        ]);
+        assert_eq!(json!(successors), expected);
     });
 }
 

@@ -125,6 +125,19 @@ fn a_successor_replaces_its_package_and_install_reasons_stay() {
 }
 
 #[test]
+fn a_successor_is_selected_by_either_name() {
+    with_each_manager(|host| {
+        host.publish("have alpha 1; build alpha 2; have old 5; build new 2 'Obsoletes: old'");
+
+        let expected = json!({"new": change("", "2-1"), "old": change("5-1", "")});
+        for name in ["old", "new"] {
+            let predicted = host.run("pkg.patched", &json!({"name": "all", "only": [name]}), true);
+            assert_eq!(predicted.changes, expected, "{name}: {predicted:?}");
+        }
+    });
+}
+
+#[test]
 fn a_kernel_is_installed_beside_the_running_one() {
     with_each_manager(|host| {
         // Version 8 has the file of the running kernel. It is the oldest, but was installed last.
@@ -164,11 +177,39 @@ fn an_upgrade_after_the_check_is_not_reverted() {
         });
         let changes = json!({"alpha": change("1-1", "2-1")});
         let expected_error =
-            host.pick("has just installed alpha 3-1", "has not installed alpha 2-1");
+            host.pick("installed a newer version of alpha", "has not installed alpha 2-1");
         host.host.with_before_change(upgrade, || {
             host.assert_fails("pkg.patched", planned(&changes), expected_error);
         });
         assert_eq!(host.sh("rpm --query alpha"), "alpha-3-1.noarch");
+    });
+}
+
+#[test]
+fn an_upgrade_while_dnf_runs_is_not_reverted() {
+    in_empty_root(Manager::Dnf, |host| {
+        host.publish("build alpha 1; build alpha 2; build alpha 3");
+        host.call("pkg.refresh_db");
+
+        // A plugin upgrades the package before dnf has read the database, or afterwards.
+        for (hook, expected_error) in
+            [("config", "installed a newer version of alpha"), ("resolved", "not installed")]
+        {
+            host.publish("rpm --upgrade --oldpackage alpha-1.rpm");
+            let plugin = format!(
+                "import dnf, os, sys
+class Rival(dnf.Plugin):
+    name = 'rival'
+    def {hook}(self):
+        if 'install' in sys.argv and not {{'--assumeno', '--downloadonly'}} & set(sys.argv):
+            os.system('rpm --upgrade /srv/repo/alpha-3.rpm')"
+            );
+            std::fs::write("/test/plugins/rival.py", plugin).expect("written");
+
+            let changes = json!({"alpha": change("1-1", "2-1")});
+            host.assert_fails("pkg.patched", planned(&changes), expected_error);
+            assert_eq!(host.sh("rpm --query alpha"), "alpha-3-1.noarch");
+        }
     });
 }
 

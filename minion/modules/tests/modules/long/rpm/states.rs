@@ -6,6 +6,7 @@ use crate::long::packages::{
     assert_version_order_matches, package_files_are_installed_and_verified,
     packages_are_downloaded, packages_are_held_and_released,
 };
+use crate::system::repositories::{edit_dnf_repositories, edit_zypper_repository};
 use crate::system::scenarios;
 use serde_json::json;
 
@@ -39,6 +40,32 @@ fn packages_are_downloaded_described_and_held() {
 }
 
 #[test]
+fn the_package_manager_reads_edited_repositories() {
+    with_each_manager(|host| {
+        host.publish("build alpha 1");
+        host.assert_converges("pkgrepo.absent", json!({"name": "example"}));
+        let url = format!("{}/repo", host.url);
+
+        // The shared cases look for the files in the sandbox.
+        host.sh("ln -s /etc etc");
+        match host.manager {
+            Manager::Dnf => edit_dnf_repositories(host, &url, || {
+                let listed = host.sh("dnf repolist --all | grep '^[abc] ' | xargs");
+                assert_eq!(listed, "a a disabled b b enabled c C enabled");
+                assert_eq!(host.sh("dnf -q --repo c repoquery --qf '%{name}' alpha"), "alpha");
+            }),
+            Manager::Zypper => edit_zypper_repository(host, &url, || {
+                let exported = host.sh("zypper repos --export -");
+                for setting in ["autorefresh=1", "priority=5", "gpgcheck=0", "keeppackages=1"] {
+                    assert!(exported.lines().any(|line| line == setting), "{setting}: {exported}");
+                }
+                assert_eq!(host.call("pkg.latest_version alpha"), "1-1");
+            }),
+        }
+    });
+}
+
+#[test]
 fn a_repository_is_trusted_by_its_key() {
     with_each_manager(|host| {
         host.publish("build alpha 1; rpm --erase gpg-pubkey");
@@ -52,9 +79,15 @@ fn a_repository_is_trusted_by_its_key() {
         host.assert_converges("pkgrepo.managed", with(&own, key));
         assert_eq!(host.call("pkg.refresh_db"), host.pick(json!(true), json!({"own": true})));
 
-        // The imported key is not a package.
+        // As in Salt, the imported key counts as a package only with dnf.
         let changes = host.assert_converges("pkg.installed", alpha);
-        assert_eq!(changes, json!({"alpha": {"old": "", "new": "1-1"}}));
+        assert_eq!(changes["alpha"], json!({"old": "", "new": "1-1"}));
+        assert_eq!(host.call("pkg.list_pkgs").get("gpg-pubkey").is_some(), host.pick(true, false));
+
+        // A patch run imports the key too, and reports only what its plan showed.
+        host.publish(host.pick("build alpha 2; rpm --erase gpg-pubkey", "build alpha 2"));
+        let changes = host.assert_converges("pkg.patched", json!({"name": "all"}));
+        assert_eq!(changes, json!({"alpha": {"old": "1-1", "new": "2-1"}}));
     });
 }
 

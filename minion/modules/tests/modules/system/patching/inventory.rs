@@ -106,6 +106,28 @@ fn the_packages_are_reported_even_if_the_need_for_a_reboot_is_unknown() {
 }
 
 #[test]
+fn a_source_of_reboot_reasons_that_fails_does_not_hide_the_others() {
+    let host = AptHost::new("have app 1; mkdir proc/stat; touch run/reboot-required");
+
+    let report = host.refreshed_report();
+
+    assert_eq!(report.reboot_reasons, ["/run/reboot-required exists"]);
+    assert!(report.error.is_some());
+}
+
+#[test]
+fn the_record_of_a_stopped_refresh_blames_no_job() {
+    let host = AptHost::new("have app 1");
+    drop(host.sandbox.host.stop_guard());
+
+    drop(host.sandbox.try_call("pkg.inventory refresh=True"));
+
+    let path = host.sandbox.host.root().join("var/cache/saltern-minion/package-refresh.json");
+    let record = std::fs::read_to_string(path).expect("a record");
+    assert!(record.contains("the last refresh was stopped"), "{record}");
+}
+
+#[test]
 fn updates_are_unknown_without_the_index_of_every_repository() {
     let host = AptHost::new("have app 1; add stable-security app 2");
     for (damage, expected_error) in [
