@@ -159,7 +159,7 @@ pub(crate) async fn draft(
 
     let (master_hosts, master_notice) =
         place_master_hosts(context, &plan.job, &report, &mut ordered)?;
-    let up_to_date = remove_up_to_date(tables, &report, &mut ordered);
+    let up_to_date = remove_up_to_date(tables, grant, &report, &mut ordered);
 
     let count = ordered.len() as u64;
     let mut rest = ordered.iter().copied();
@@ -277,10 +277,14 @@ pub(crate) fn uncheckable_stock_minions<'a>(
 /// that changes any other of them. A wave of such hosts would test nothing. Returns their ordinals.
 fn remove_up_to_date(
     tables: &Tables,
+    grant: &Grant,
     report: &JobChanges,
     ordered: &mut Vec<u32>,
 ) -> RoaringBitmap {
-    let unchanged = report.unchanged.iter().filter_map(|id| tables.ordinal_of(id));
+    // The notices cover all hosts, so an unreadable one must stay to have the rollout refused.
+    let scope = grant.read_scope();
+    let unchanged = report.unchanged.iter().filter(|id| scope.contains(id));
+    let unchanged = unchanged.filter_map(|id| tables.ordinal_of(id));
     let unchanged: RoaringBitmap = unchanged.map(|ordinal| ordinal.0).collect();
     if !report.is_patch || ordered.iter().all(|minion| unchanged.contains(*minion)) {
         return RoaringBitmap::new();

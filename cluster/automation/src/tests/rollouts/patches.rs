@@ -190,6 +190,17 @@ async fn a_master_host_without_updates_needs_no_other_voters() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_token_gets_no_preview_of_a_plan_with_an_unreadable_host_without_updates() {
+    let fleet = Fleet::new().await;
+    let actor = fleet.token(json!({ "functions": ["*"], "targets": ["web-1"] }));
+    let request = fleet.request(fleet.plan_patch(&[1, UP_TO_DATE], &[], "never").await);
+
+    let error = fleet.driver.automations.preview_rollout(actor, request).await.unwrap_err();
+
+    assert_eq!(error.code, saltern_api_types::ApiErrorCode::Forbidden);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_host_without_updates_is_neither_the_canary_nor_skipped() {
     let (fleet, _) = Fleet::with_follower().await;
     let mut options = fleet.plan_patch(&[1, 2, UP_TO_DATE], &[1, 2], "never").await;
