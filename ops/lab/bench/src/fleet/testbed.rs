@@ -114,7 +114,8 @@ impl Testbed {
     /// Starts the masters and the simulated minions, accepts every minion key, and waits until
     /// all minions are attached.
     ///
-    /// Fails if a process cannot be started or the minions do not attach in time.
+    /// Fails if a process cannot be started, or if no further minion attaches for
+    /// [`FLEET_TIMEOUT`].
     pub async fn start(layout: Layout<'_>) -> anyhow::Result<Self> {
         let minions = layout.minions;
         let plan = FleetPlan {
@@ -156,8 +157,8 @@ impl Testbed {
         eprintln!("… starting a swarm of {minions}, whose keys are accepted as they come");
         let mut swarm = Swarm::start(&swarm_plan)?;
         let clock = SystemClock::new();
-        let deadline =
-            FLEET_TIMEOUT + Duration::from_secs((minions / NEW_MINIONS_PER_SECOND) as u64);
+        let mut most_ready = 0;
+        let mut deadline = FLEET_TIMEOUT;
         loop {
             let stats = swarm.figures().await?;
             if stats.ready == minions {
@@ -171,9 +172,14 @@ impl Testbed {
                 eprintln!("… {error}");
             }
 
+            if stats.ready > most_ready {
+                most_ready = stats.ready;
+                deadline = clock.monotonic() + FLEET_TIMEOUT;
+            }
             ensure!(clock.monotonic() < deadline, "{} of {minions} minions work", stats.ready);
             tokio::time::sleep(ACCEPT_INTERVAL).await;
         }
+        eprintln!("… all minions are attached after {} s", clock.monotonic().as_secs());
 
         let current_masters = BTreeMap::new();
         Ok(Self { cluster, swarm, minions, clock, masters_alone_kib, current_masters, swarm_plan })

@@ -8,7 +8,7 @@ use super::{Directories, SwarmArguments};
 use crate::figure::{Figure, LimitKind};
 use crate::fleet::testbed::{Layout, STATISTICS_OFF, Testbed};
 use anyhow::ensure;
-use saltern_api_types::endpoints::{Endpoint, ListPatchStatus, SearchPackages};
+use saltern_api_types::endpoints::{Endpoint, ListPatchStatus, SearchPackages, ShowCaller};
 use saltern_api_types::query::{PackageSearchQuery, PatchStatusQuery, TargetQuery};
 use saltern_fleet::measure::percentile;
 use saltern_system::clock::SystemClock;
@@ -76,18 +76,39 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let figure = Figure::new("idle_day_log_bytes_per_host", day_bytes, "bytes");
     print(figure.with_goal(LimitKind::AtMost, DAY_GOAL_BYTES));
 
+    time_searches(&testbed, "online").await?.into_iter().for_each(print);
+
+    // A search does the same work for offline hosts, which do not compete for this machine's cores.
+    testbed.swarm.send_command("stop all").await?;
+    testbed.settle().await?;
+    time_searches(&testbed, "offline").await?.into_iter().for_each(print);
+    Ok(())
+}
+
+/// Returns the median and the maximum time of each of [`SEARCHES`], with `label` in their names.
+/// The first figure is their lower limit: the median time of a request that reads no host.
+async fn time_searches(testbed: &Testbed, label: &str) -> anyhow::Result<Vec<Figure>> {
+    let mut limits_ms = Vec::new();
+    for _ in 0..REPEATS {
+        let clock = SystemClock::new();
+        testbed.cluster.client(0).send(ShowCaller).await?;
+        limits_ms.push(clock.monotonic().as_secs_f64() * 1e3);
+    }
+    let limit = Figure::new(format!("request_{label}_ms_p50"), percentile(limits_ms, 50), "ms");
+
+    let mut figures = vec![limit];
     for (name, glob) in SEARCHES {
         let mut times_ms = Vec::new();
         for _ in 0..REPEATS {
-            times_ms.push(time_search(&testbed, glob).await?);
+            times_ms.push(time_search(testbed, glob).await?);
         }
         for (suffix, percent) in [("p50", 50), ("max", 100)] {
             let value = percentile(times_ms.clone(), percent);
-            let figure = Figure::new(format!("search_{name}_ms_{suffix}"), value, "ms");
-            print(figure.with_goal(LimitKind::AtMost, SEARCH_GOAL_MS));
+            let figure = Figure::new(format!("search_{label}_{name}_ms_{suffix}"), value, "ms");
+            figures.push(figure.with_goal(LimitKind::AtMost, SEARCH_GOAL_MS));
         }
     }
-    Ok(())
+    Ok(figures)
 }
 
 /// Waits until the data of every host is younger than `age_max`. Returns the bytes by which the
