@@ -36,7 +36,7 @@ pub const PATCH_BYTES_MAX: usize = 400 << 10;
 pub const PATCH_TOO_LARGE: &str = "this minion has too many updates; select some with --package";
 
 /// The maximum size of one minion's return for any plan. One return thus cannot fill a summary.
-const PLAN_BYTES_MAX: usize = DISTINCT_BYTES_MAX / 4;
+pub const PLAN_BYTES_MAX: usize = DISTINCT_BYTES_MAX / 4;
 
 /// The error of a minion whose return exceeds [`PLAN_BYTES_MAX`].
 const PLAN_TOO_LARGE: &str = "this minion's plan is too large; plan fewer SLS files at a time";

@@ -9,7 +9,7 @@ use crate::{
     HostMut, StateFunction, StateResult, parameters,
 };
 use jiff::fmt::strtime;
-use saltern_wire::patch::REBOOT_TIMEOUT_DEFAULT;
+use saltern_wire::patch::{REBOOT_TIMEOUT_DEFAULT, REBOOT_TIMEOUT_KEY, REBOOT_TIMEOUT_MAX};
 use serde_json::json;
 use std::cell::Cell;
 use std::time::Duration;
@@ -20,9 +20,6 @@ pub const REBOOT_STATE: &str = "system.reboot";
 /// The hidden argument that is true if a reboot state has `watch` or `listen`, and therefore only
 /// reacts to changes.
 pub const REACTS_ONLY_ARGUMENT: &str = "__reacts_only__";
-
-/// The longest time that a host may take to reboot. No other state run starts meanwhile.
-const REBOOT_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
 
 const MACHINE_INFO: &str = "/etc/machine-info";
 const DESCRIPTION: &str = "PRETTY_HOSTNAME=";
@@ -78,7 +75,13 @@ fn request_reboot(_: &Host, args: &Args) -> CheckResult {
         .into());
     }
 
-    let predicted = StateResult::new("The host is set to be rebooted", json!({"reboot": true}));
+    // A leader that has missed the host's announcement reads the timeout from the plan.
+    let mut changes = json!({"reboot": true});
+    if timeout != REBOOT_TIMEOUT_DEFAULT {
+        changes[REBOOT_TIMEOUT_KEY] = timeout.as_secs().into();
+    }
+
+    let predicted = StateResult::new("The host is set to be rebooted", changes);
     CheckOutcome::may_change(predicted, move |host| {
         host.run_data::<RebootRequest>().0.set(Some(timeout));
 

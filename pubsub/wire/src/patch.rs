@@ -30,6 +30,13 @@ pub const REBOOT: &str = "system.reboot";
 /// The default time that a host may take to reboot. A server's firmware alone can need ten minutes.
 pub const REBOOT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(1800);
 
+/// The longest time that a host may take to reboot. No other state run starts meanwhile.
+pub const REBOOT_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// The key of the timeout, in seconds, in the predicted changes of [`REBOOT`]. It is absent for
+/// [`REBOOT_TIMEOUT_DEFAULT`].
+pub const REBOOT_TIMEOUT_KEY: &str = "timeout";
+
 /// The ID of both states of a patch run.
 pub const STATE_ID: &str = "patch";
 

@@ -132,8 +132,7 @@ impl PackageSummary {
         self.known_status(reporter, now).unwrap_or_else(PatchStatus::Unknown)
     }
 
-    /// Returns the age of the pending updates, which is at least that of the installed packages.
-    /// Returns `None` if it is unknown.
+    /// Returns the time since the host refreshed its package index, or `None` if that is unknown.
     pub fn age(&self, now: LogicalTime) -> Option<Duration> {
         self.refreshed.map(|refreshed| now.since(refreshed))
     }

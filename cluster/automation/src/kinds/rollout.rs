@@ -23,11 +23,12 @@ use saltern_model::rollout::record::Stage;
 use saltern_model::rollout::view::JobPurpose;
 use saltern_model::rollout::{Rollout, RolloutAction};
 use saltern_store::view::MasterTurn;
-use saltern_wire::patch::{REBOOT, REBOOT_TIMEOUT_DEFAULT};
+use saltern_wire::patch::{REBOOT, REBOOT_TIMEOUT_DEFAULT, REBOOT_TIMEOUT_KEY, REBOOT_TIMEOUT_MAX};
 use saltern_wire::runner::RunnerCall;
 use saltern_wire::state_run::StateStatus;
 use saltern_wire::{JobId, LogIndex, Map, Ordinal};
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 /// The time between two looks at which minions are connected.
@@ -60,8 +61,8 @@ const URL_TIMEOUT_SECONDS: u64 = 10;
 pub(crate) struct RolloutKind {
     /// The monotonic time since which each offline minion has been seen offline, by ordinal.
     offline_since: BTreeMap<u32, Duration>,
-    /// The minions in whose plans a reboot has been found. Each plan is thus read only once.
-    rebooting: RoaringBitmap,
+    /// The results of [`planned_reboot_time`] by ordinal, so that each plan is read only once.
+    reboot_times: BTreeMap<u32, Duration>,
     /// The monotonic time of the next look at the minions.
     next_watch: Duration,
     /// The monotonic time before which no minion loses its turn. The first look sets it.
@@ -185,7 +186,7 @@ impl RolloutKind {
         let whereabouts = context.presence.where_is(&id);
         if let Some((_, millis)) = whereabouts.reboot.filter(|(jid, _)| *jid == job.jid) {
             // The minion has chosen the number, so it must not be able to overflow a sum.
-            return Ok(Duration::from_millis(millis).min(Duration::from_secs(24 * 3600)));
+            return Ok(Duration::from_millis(millis).min(REBOOT_TIMEOUT_MAX));
         }
 
         // A master that has started since the minion left cannot know what it has announced.
@@ -196,11 +197,12 @@ impl RolloutKind {
             return Ok(Duration::ZERO);
         }
 
-        if self.rebooting.contains(minion) || plans_reboot(context, rollout, minion)? {
-            self.rebooting.insert(minion);
-            return Ok(REBOOT_TIMEOUT_DEFAULT);
-        }
-        Ok(Duration::ZERO)
+        Ok(match self.reboot_times.entry(minion) {
+            Entry::Occupied(known) => *known.get(),
+            Entry::Vacant(unknown) => {
+                *unknown.insert(planned_reboot_time(context, rollout, minion)?)
+            }
+        })
     }
 
     /// Returns the minions that have been applying states for longer than the time limit.
@@ -273,13 +275,23 @@ impl RolloutKind {
     }
 }
 
-/// Returns whether the plan of `rollout` has shown that a state may reboot `minion`.
-fn plans_reboot(context: &Context, rollout: &Rollout, minion: u32) -> Result<bool, Blocked> {
+/// Returns the longest timeout of the states that may reboot `minion` according to the plan of
+/// `rollout`, or zero if there is no such state.
+fn planned_reboot_time(
+    context: &Context,
+    rollout: &Rollout,
+    minion: u32,
+) -> Result<Duration, Blocked> {
     let outcome = planned_outcome(context.tables(), rollout.spec.request.plan, Ordinal(minion))?;
     let states = outcome.and_then(|outcome| parse_state_results(&outcome.value));
 
-    let mut states = states.into_iter().flatten();
-    Ok(states.any(|state| state.function == REBOOT && state.status != StateStatus::Unchanged))
+    let timeouts = states
+        .into_iter()
+        .flatten()
+        .filter(|state| state.function == REBOOT && state.status != StateStatus::Unchanged)
+        .map(|state| state.changes[REBOOT_TIMEOUT_KEY].as_u64())
+        .map(|seconds| seconds.map_or(REBOOT_TIMEOUT_DEFAULT, Duration::from_secs));
+    Ok(timeouts.max().unwrap_or_default().min(REBOOT_TIMEOUT_MAX))
 }
 
 /// Returns the step that opens the job with this `purpose`, or `None` while the soak time or a

@@ -12,8 +12,8 @@ use roaring::RoaringBitmap;
 use saltern_api_types::MissingMinion;
 use saltern_api_types::changes::{Drift, JobChanges};
 use saltern_api_types::grouping::{
-    ChangesBuilder, DISTINCT_BYTES_MAX, is_plan_too_large, parse_leftovers, parse_state_results,
-    used_stale,
+    ChangesBuilder, DISTINCT_BYTES_MAX, PLAN_BYTES_MAX, is_plan_too_large, parse_leftovers,
+    parse_state_results, used_stale,
 };
 use saltern_model::access::ReadScope;
 use saltern_store::view::PlanFinding;
@@ -169,7 +169,7 @@ pub fn planned_outcome(
 /// to need changes. The result is sorted by minion id.
 ///
 /// The state machine decides which plans count and which of their states are still drifted. This
-/// function adds the details from the plans' returns.
+/// function adds the details from the plans' returns, up to [`PLAN_BYTES_MAX`] for each minion.
 ///
 /// Fails with `Large` if the result is too large, and with `Store` if the tables cannot be read.
 pub fn drift(tables: &Tables, scope: &ReadScope) -> Result<Vec<Drift>, ViewError> {
@@ -179,9 +179,11 @@ pub fn drift(tables: &Tables, scope: &ReadScope) -> Result<Vec<Drift>, ViewError
 
     // Many minions share a plan, so each job is read only once.
     let mut revisions_by_job = BTreeMap::new();
+    let json_bytes = |drift: &Drift| json!(drift).to_string().len();
     let mut drifts = Vec::new();
     let mut bytes = 0;
     for (ordinal, minion) in minions {
+        let bytes_max = bytes + PLAN_BYTES_MAX;
         for (age, plan) in tables.health_of(ordinal)?.plans.iter().rev().enumerate() {
             let revisions = match revisions_by_job.entry(plan.jid) {
                 Entry::Occupied(known) => known.into_mut(),
@@ -192,11 +194,14 @@ pub fn drift(tables: &Tables, scope: &ReadScope) -> Result<Vec<Drift>, ViewError
             let record = tables.return_of(&plan.jid, ordinal)?;
             let is_newest_stored = age == 0 && record.is_some();
             let value = record.map(|record| record.outcome.value).unwrap_or_default();
-            let drift = describe_drift(&minion, plan, value, revisions.as_ref());
+            let mut drift = describe_drift(&minion, plan, value, revisions.as_ref());
+            if bytes + json_bytes(&drift) > bytes_max {
+                drift = describe_drift(&minion, plan, Value::Null, None);
+            }
 
             // An entry without findings shows when the minion was last checked.
             if is_newest_stored || plan.drifted.count() > 0 || !drift.leftovers.is_empty() {
-                bytes += json!(drift).to_string().len();
+                bytes += json_bytes(&drift);
                 check_size(plan.jid, bytes)?;
                 drifts.push(drift);
             }

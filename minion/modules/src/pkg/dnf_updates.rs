@@ -64,8 +64,7 @@ impl UpdateProvider for Dnf {
         check_has_repository(host)?;
         let listed = check_update(host, &query(host, "check-update"))?;
         let mut offers = listed.upgrades;
-        let successors = successors(host, listed.obsoleting)?;
-        offers.extend(successors.iter().map(|successor| successor.package.clone()));
+        let mut successors = successors(host, listed.obsoleting, &[])?;
 
         let locks = list_locks(host)?;
         if !locks.is_empty() {
@@ -75,7 +74,14 @@ impl UpdateProvider for Dnf {
                     && offers.iter().all(|allowed| allowed.name != package.name)
             });
             offers.extend(locked);
+
+            // A version that a lock blocks must not hide an older one that can be installed.
+            let mut blocked = locked_successors(host, &locks)?;
+            blocked.retain(|new| offers.iter().all(|offer| offer.name != new.package.name));
+            successors.extend(blocked);
         }
+
+        offers.extend(successors.iter().map(|successor| successor.package.clone()));
         if offers.is_empty() {
             return Ok(Vec::new());
         }
@@ -187,18 +193,20 @@ impl UpdateProvider for Dnf {
     }
 }
 
-/// Returns the packages among `obsoleting` that `dnf upgrade` would install. The others can be a
-/// rival's product from a repository of lower priority, or builds for another architecture.
+/// Returns the packages among `obsoleting` that `dnf upgrade` would install with `options`. The
+/// others can be a rival's product from a repository of lower priority, or builds for another
+/// architecture.
 fn successors(
     host: &Host,
     mut obsoleting: Vec<Successor>,
+    options: &[&str],
 ) -> Result<Vec<Successor>, FunctionError> {
     if obsoleting.is_empty() {
         return Ok(obsoleting);
     }
 
     let upgrade = dnf(host, "--cacheonly --assumeno --setopt=debuglevel=2 --nobest upgrade");
-    let output = host.query(&upgrade)?;
+    let output = host.query(&upgrade.args(options.iter().copied()))?;
     if !output.stderr.contains(DECLINED) {
         return output.checked().map(|_| Vec::new());
     }
@@ -206,6 +214,14 @@ fn successors(
     let Summary { added, changed, .. } = parse_transaction(&output.stdout)?;
     obsoleting.retain(|new| added.contains(&new.package) || changed.contains(&new.package));
     Ok(obsoleting)
+}
+
+/// Returns the successors of the packages in `locks`, which dnf normally hides.
+fn locked_successors(host: &Host, locks: &str) -> Result<Vec<Successor>, FunctionError> {
+    let options = ["--disableplugin=versionlock"];
+    let mut obsoleting = check_update(host, &query(host, "check-update").args(options))?.obsoleting;
+    obsoleting.retain(|new| new.obsoleted.iter().any(|old| is_locked(locks, old)));
+    successors(host, obsoleting, &options)
 }
 
 /// Returns the security fixes of the installed packages, or `None` if the distribution publishes no

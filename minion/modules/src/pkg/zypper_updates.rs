@@ -15,9 +15,14 @@ use super::zypper::{
     LOCKS_FILE, NOT_FOUND, Zypper, attribute, elements, run, strictly_checked, zypper,
 };
 use super::{inventory, rpm};
+use crate::host::cannot;
+use crate::paths::private_directory;
 use crate::{Args, FunctionError, Host, HostMut, Program, ProgramOutput};
 use saltern_wire::packages::{InstalledPackage, PackageUpdate};
 use std::collections::BTreeSet;
+
+/// The settings of zypper's library.
+const CONFIG_FILE: &str = "/etc/zypp/zypp.conf";
 
 /// The exit code for an error of zypper's library, such as a request without a solution.
 const FAILED: i32 = 4;
@@ -42,10 +47,10 @@ impl UpdateProvider for Zypper {
     fn watched_paths(&self) -> &'static [&'static str] {
         // Every query writes to other files beside the database and in the cache.
         &[
+            CONFIG_FILE,
             LOCKS_FILE,
             "/etc/zypp/repos.d/*",
             "/etc/zypp/vendors.d/*",
-            "/etc/zypp/zypp.conf",
             "/run/reboot-needed",
             "/usr/lib/sysimage/rpm/Packages.db",
             "/var/cache/zypp/raw/*",
@@ -59,7 +64,7 @@ impl UpdateProvider for Zypper {
     }
 
     fn packages(&self, host: &Host) -> Result<Vec<InstalledPackage>, FunctionError> {
-        if host.read_config(LOCKS_FILE)?.trim().is_empty() {
+        if !has_locks(host)? {
             return installed_packages(host, |_| false);
         }
 
@@ -93,7 +98,9 @@ impl UpdateProvider for Zypper {
         if offers.is_empty() {
             return Ok(Vec::new());
         }
-        Ok(to_updates(host, installed, &offers, &successors, security_fixes(host)?.as_ref()))
+
+        let fixes = security_fixes(host, &successors)?;
+        Ok(to_updates(host, installed, &offers, &successors, fixes.as_ref()))
     }
 
     fn refresh_strictly(&self, host: &Host, args: &Args) -> Result<(), FunctionError> {
@@ -157,6 +164,10 @@ impl UpdateProvider for Zypper {
     }
 }
 
+fn has_locks(host: &Host) -> Result<bool, FunctionError> {
+    Ok(!host.read_config(LOCKS_FILE)?.trim().is_empty())
+}
+
 /// Fails unless the host has a repository, and an index of each. zypper would download a missing
 /// index in spite of `--no-refresh`.
 fn check_indexes(host: &Host) -> Result<(), FunctionError> {
@@ -180,11 +191,13 @@ fn check_indexes(host: &Host) -> Result<(), FunctionError> {
     Ok(())
 }
 
-/// Returns the packages that `zypper update` would install in place of obsoleted ones.
-/// `list-updates` does not have them.
+/// Returns the packages that `zypper update` would install in place of obsoleted ones, if no lock
+/// prevented it. `list-updates` does not have them.
+///
+/// The list is empty if zypper finds no solution even by force.
 fn successors(host: &Host) -> Result<Vec<Successor>, FunctionError> {
-    let update = "--xmlout update --dry-run --auto-agree-with-licenses --no-force-resolution";
-    let output = host.query(&query(host, update))?;
+    let update = "--xmlout update --dry-run --auto-agree-with-licenses --force-resolution";
+    let output = run_without_locks(host, query(host, update))?;
     if problem(&output).is_some() {
         return Ok(Vec::new());
     }
@@ -214,19 +227,38 @@ fn successors(host: &Host) -> Result<Vec<Successor>, FunctionError> {
     Ok(successors)
 }
 
-/// Returns the fixes in the security patches that the host lacks, or `None` if no patch of any kind
-/// concerns an installed package.
-fn security_fixes(host: &Host) -> Result<Option<SecurityFixes>, FunctionError> {
+/// Runs a [`query`] as if no package were locked. zypper has a setting for that, but no option.
+fn run_without_locks(host: &Host, query: Program) -> Result<ProgramOutput, FunctionError> {
+    if !has_locks(host)? {
+        return host.query(&query);
+    }
+
+    let scratch = private_directory().map_err(cannot("write to", std::env::temp_dir()))?;
+    let path = scratch.path().join("zypp.conf");
+    let config = host.read_config(CONFIG_FILE)? + "\n[main]\nlocksfile.apply = false\n";
+    std::fs::write(&path, config).map_err(cannot("write to", &path))?;
+
+    host.query(&query.env("ZYPP_CONF", path.to_string_lossy()))
+}
+
+/// Returns the fixes in the security patches that the host lacks or that name one of `successors`.
+/// Returns `None` if no patch of any kind concerns an installed package.
+fn security_fixes(
+    host: &Host,
+    successors: &[Successor],
+) -> Result<Option<SecurityFixes>, FunctionError> {
     let xml = list(host, "--xmlout list-patches --all")?;
     let mut patches = elements(&xml, "update");
-    patches.retain(|patch| attribute(patch, "status") != "not-needed");
-    if patches.is_empty() {
+    if patches.iter().all(|patch| attribute(patch, "status") == "not-needed") {
         return Ok(None);
     }
 
-    patches.retain(|patch| {
-        attribute(patch, "category") == "security"
-            && !matches!(attribute(patch, "status"), "applied" | "retracted")
+    // The status of a patch reflects only the packages that are installed.
+    let for_successors = patches_for(host, successors)?;
+    patches.retain(|patch| attribute(patch, "category") == "security");
+    patches.retain(|patch| match attribute(patch, "status") {
+        "applied" | "not-needed" => for_successors.contains(attribute(patch, "name")),
+        status => status != "retracted",
     });
     let names = patches.iter().map(|patch| attribute(patch, "name"));
 
@@ -240,6 +272,21 @@ fn security_fixes(host: &Host) -> Result<Option<SecurityFixes>, FunctionError> {
         }
     }
     Ok(Some(fixes))
+}
+
+/// Returns the names of the patches for `successors`, and for packages whose names contain theirs.
+fn patches_for(host: &Host, successors: &[Successor]) -> Result<BTreeSet<String>, FunctionError> {
+    if successors.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+
+    let names = successors.iter().map(|successor| &*successor.package.name);
+    let search = query(host, "--xmlout search --type=patch --conflicts --match-substrings");
+    let output = host.query(&search.args(names))?;
+    let xml = if output.retcode == NOT_FOUND { String::new() } else { succeeded(output)? };
+
+    let patches = elements(&xml, "solvable");
+    Ok(patches.iter().map(|patch| attribute(patch, "name").into()).collect())
 }
 
 fn mark_as_dependencies(host: &HostMut, names: &[String]) -> Result<(), FunctionError> {

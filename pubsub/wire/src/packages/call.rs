@@ -18,7 +18,7 @@ const PACK_FROM_BYTES: usize = 256;
 /// A minion's request to compare or to replace its stored report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PackageCall {
-    /// The stored version that the call replaces, or `None` if it only compares.
+    /// The version of the stored report to replace. With `None`, the master only compares the two.
     pub replaces: Option<u64>,
     /// The report, or the reason why the minion has none.
     pub report: Result<SentReport, InventoryProblem>,
@@ -84,7 +84,8 @@ pub enum InventoryProblem {
     OverQuota,
 }
 
-/// A master's response to a call that compares. The default stands for a host without a report.
+/// The result of comparing a [`PackageCall`] with the stored report. The default value means that
+/// no report is stored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PackageVerdict {
     /// Whether the stored report needs no replacement.

@@ -2,12 +2,13 @@
 
 use super::*;
 use saltern_api_types::wording::run_outcome_text;
-use saltern_delivery::watch::changes::planned_outcome;
+use saltern_delivery::watch::changes::{drift, planned_outcome};
+use saltern_model::access::ReadScope;
 use saltern_model::stock::StockKey;
 use saltern_store::gateway::GatewayCommand;
 use saltern_wire::freeze::RunSource;
 use saltern_wire::patch::{PATCHED_TAG, REBOOT_TAG, RUNS_MASTER_KEY};
-use saltern_wire::plan::{DRY_RUN_ONLY_KEY, FAULTY_KEY, REFUSED_KEY};
+use saltern_wire::plan::{CAUSE_KEY, ChangeCause, DRY_RUN_ONLY_KEY, FAULTY_KEY, REFUSED_KEY};
 use saltern_wire::stock::STOCK_KEY;
 use std::ops::RangeInclusive;
 
@@ -93,6 +94,7 @@ impl Fleet {
     async fn return_large_plan(&self, number: u32, changes: Value) {
         let mut large = planned(Value::Null);
         large[PATCHED_TAG]["changes"] = changes;
+        large[PATCHED_TAG][CAUSE_KEY] = json!(ChangeCause::Drift);
         self.return_plan(number..=number, large).await;
 
         let plan = self.runner_plans()[0].jid;
@@ -267,6 +269,18 @@ async fn roll_out_beside_huge_plan(config: &Value) {
 
     assert_has(&fleet.last_occurrence(), "7 minions changed; failed in the plan: web-1");
     assert!(planned_outcome(run.tables(), run.view().summary.plan, Ordinal(1)).unwrap().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_huge_plan_does_not_hide_the_drift_of_the_others() {
+    let fleet = Fleet::planning(&states()).await;
+    fleet.return_large_plan(1, json!({ "a": "\u{1}".repeat(6 << 20) })).await;
+    fleet.return_large_plan(2, json!({ "a": "\u{1}".repeat(1_250_000) })).await;
+
+    let drifts = drift(fleet.world.replica.tables(), &ReadScope::default()).unwrap();
+
+    let counts = Vec::from_iter(drifts.iter().map(|drift| (drift.states.len(), drift.unlisted)));
+    assert_eq!(counts[..2], [(0, 1), (1, 0)]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -647,15 +661,19 @@ async fn of_two_calls_that_finish_planning_together_one_goes_ahead_without_the_c
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restarted_leader_allows_time_for_a_reboot_only_if_the_plan_has_one() {
-    for (tag, failed) in [(REBOOT_TAG, 0), (PATCHED_TAG, 1)] {
+async fn a_restarted_leader_allows_the_time_for_a_reboot_that_the_plan_has_shown() {
+    for (tag, changes, seconds, failed) in [
+        (REBOOT_TAG, json!({}), 600, 0),
+        (REBOOT_TAG, json!({ "timeout": 3000 }), 2400, 0),
+        (PATCHED_TAG, json!({}), 600, 1),
+    ] {
         let config = hourly("rollout.run", json!({ "time_limit": "none" }));
         let mut fleet = Fleet::planning(&config).await;
-        fleet.return_plan(1..=8, json!({ tag: { "result": null, "changes": {} } })).await;
+        fleet.return_plan(1..=8, json!({ tag: { "result": null, "changes": changes } })).await;
         fleet.only_run().accept(1);
 
         fleet.driver = Driver::start(fleet.world.context());
-        pass(600).await;
+        pass(seconds).await;
         assert_eq!(fleet.only_run().view().summary.failed, failed);
 
         pass(1800).await;

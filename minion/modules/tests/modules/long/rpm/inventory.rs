@@ -29,7 +29,7 @@ fn an_update_that_includes_a_missing_fix_is_a_security_update() {
             have held 1; build held 2; have broken 1; build broken 2 'Requires: nonesuch'
             have plain 1; build plain 2; have old 1; build new 2 'Obsoletes: old < 2'
             export ARCH=$(uname -m); have python3.11 1; build python3.11 2
-            advise security hidden-2 fixed-2 python3.11-2.$ARCH new-2
+            advise security hidden-2 fixed-2 python3.11-2.$ARCH; advise security new-2
             advise bugfix hidden-3 plain-2
             advise security held-2; advise security broken-2; rm hidden-2.rpm",
         );

@@ -138,6 +138,32 @@ fn a_successor_is_selected_by_either_name() {
 }
 
 #[test]
+fn the_successor_of_a_held_package_is_pending_but_not_installed() {
+    with_each_manager(|host| {
+        host.publish(
+            "have alpha 1; build alpha 2; have old 5; build new 2 'Obsoletes: old'
+            advise security alpha-2 new-2",
+        );
+        host.call("pkg.hold old");
+
+        let result = host.run("pkg.patched", &json!({"name": "all"}), false);
+
+        assert_eq!(result.changes, json!({"alpha": change("1-1", "2-1")}), "{result:?}");
+        assert_eq!(host.updates(), json!({"old 2-1": true}));
+    });
+}
+
+#[test]
+fn with_dnf_a_version_that_obsoletes_a_held_package_does_not_hide_an_earlier_update() {
+    in_empty_root(Manager::Dnf, |host| {
+        host.publish("have part 1; have whole 1; build whole 2; build whole 3 'Obsoletes: part'");
+        host.call("pkg.hold part");
+
+        assert_eq!(plan(host), json!({"whole": change("1-1", "2-1")}));
+    });
+}
+
+#[test]
 fn a_kernel_is_installed_beside_the_running_one() {
     with_each_manager(|host| {
         // Version 8 has the file of the running kernel. It is the oldest, but was installed last.
