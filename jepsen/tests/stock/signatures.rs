@@ -23,6 +23,7 @@ const ONLY_IN_SALTERN: &str = "
     modules/state.list_undoable modules/state.plan modules/state.shadow modules/state.undo
     modules/statistics.sample modules/status.refusals modules/saltutil.ssh modules/test.fail
     modules/pkg.inventory modules/pkg.reboot_reasons states/pkg.patched states/system.reboot
+    runners/patch.run runners/rollout.run
 ";
 
 /// The functions whose signatures differ on purpose.
