@@ -25,6 +25,7 @@ const ALLOWED: &[&str] = &[
     "minion/modules/src/pip/requirements.rs",
     "minion/modules/src/pkg/install.rs",
     "minion/modules/src/pkg/repo/keys.rs",
+    "minion/modules/src/pkg/zypper_updates.rs",
     "minion/modules/src/webutil.rs",
     // The minion's data directory and its state tree.
     "minion/modules/src/data.rs",
