@@ -216,7 +216,8 @@ fn successors(
     Ok(obsoleting)
 }
 
-/// Returns the successors of the packages in `locks`, which dnf normally hides.
+/// Returns the packages that obsolete a package in `locks`. The plugin `versionlock` hides them
+/// from ordinary queries.
 fn locked_successors(host: &Host, locks: &str) -> Result<Vec<Successor>, FunctionError> {
     let options = ["--disableplugin=versionlock"];
     let mut obsoleting = check_update(host, &query(host, "check-update").args(options))?.obsoleting;

@@ -21,7 +21,7 @@ use crate::{Args, FunctionError, Host, HostMut, Program, ProgramOutput};
 use saltern_wire::packages::{InstalledPackage, PackageUpdate};
 use std::collections::BTreeSet;
 
-/// The settings of zypper's library.
+/// The configuration file of libzypp, on which zypper is built.
 const CONFIG_FILE: &str = "/etc/zypp/zypp.conf";
 
 /// The exit code for an error of zypper's library, such as a request without a solution.
@@ -274,7 +274,8 @@ fn security_fixes(
     Ok(Some(fixes))
 }
 
-/// Returns the names of the patches for `successors`, and for packages whose names contain theirs.
+/// Returns the names of the patches that update any of `successors`. The search matches substrings
+/// of package names, so the result can have further patches.
 fn patches_for(host: &Host, successors: &[Successor]) -> Result<BTreeSet<String>, FunctionError> {
     if successors.is_empty() {
         return Ok(BTreeSet::new());

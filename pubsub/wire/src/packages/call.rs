@@ -18,7 +18,8 @@ const PACK_FROM_BYTES: usize = 256;
 /// A minion's request to compare or to replace its stored report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PackageCall {
-    /// The version of the stored report to replace. With `None`, the master only compares the two.
+    /// The version of the stored report to replace. With `None`, the master stores nothing, and
+    /// only compares `report` with the stored one.
     pub replaces: Option<u64>,
     /// The report, or the reason why the minion has none.
     pub report: Result<SentReport, InventoryProblem>,

@@ -85,8 +85,10 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the median and the maximum time of each of [`SEARCHES`], with `label` in their names.
-/// The first figure is their lower limit: the median time of a request that reads no host.
+/// Returns the median and the maximum time of each of [`SEARCHES`], in milliseconds. The name of
+/// each figure contains `label`.
+///
+/// For comparison, the first figure is the median time of an API request that reads no host.
 async fn time_searches(testbed: &Testbed, label: &str) -> anyhow::Result<Vec<Figure>> {
     let mut limits_ms = Vec::new();
     for _ in 0..REPEATS {
