@@ -8,8 +8,8 @@ use super::dnf::{Dnf, LIST_LOCKS, check_update, package_specs};
 use super::dnf_output::{is_locked, parse_advisories, parse_holds, parse_list, parse_transaction};
 use super::provider::{InstallItem, Versions, configured_environment};
 use super::rpm_updates::{
-    Package, SecurityFixes, Successor, Summary, check_scripts, installed_packages,
-    is_timer_enabled, new_dependencies, no_repository, to_updates, unexpected_output,
+    Candidates, Package, SecurityFixes, Successor, Summary, check_scripts, installed_packages,
+    is_timer_enabled, new_dependencies, no_repository, unexpected_output,
 };
 use super::update_provider::{Simulation, Transaction, UpdateProvider};
 use super::{inventory, rpm};
@@ -63,26 +63,23 @@ impl UpdateProvider for Dnf {
     ) -> Result<Vec<PackageUpdate>, FunctionError> {
         check_has_repository(host)?;
         let listed = check_update(host, &query(host, "check-update"))?;
-        let mut offers = listed.upgrades;
-        let mut successors = successors(host, listed.obsoleting, &[])?;
+        let mut candidates = Candidates {
+            upgrades: listed.upgrades,
+            successors: successors(host, listed.obsoleting, &[])?,
+            without_locks: Vec::new(),
+        };
 
         let locks = list_locks(host)?;
         if !locks.is_empty() {
             let mut locked = repoquery(host, query(host, "repoquery --upgrades"))?;
             locked.retain(|package| {
                 is_locked(&locks, &package.name)
-                    && offers.iter().all(|allowed| allowed.name != package.name)
+                    && candidates.upgrades.iter().all(|allowed| allowed.name != package.name)
             });
-            offers.extend(locked);
-
-            // A version that a lock blocks must not hide an older one that can be installed.
-            let mut blocked = locked_successors(host, &locks)?;
-            blocked.retain(|new| offers.iter().all(|offer| offer.name != new.package.name));
-            successors.extend(blocked);
+            candidates.upgrades.extend(locked);
+            candidates.without_locks = locked_successors(host, &locks)?;
         }
-
-        offers.extend(successors.iter().map(|successor| successor.package.clone()));
-        if offers.is_empty() {
+        if candidates.packages().next().is_none() {
             return Ok(Vec::new());
         }
 
@@ -90,12 +87,12 @@ impl UpdateProvider for Dnf {
         let mut fixes = security_fixes(host)?;
         let is_successor = |offer: &Package| installed.iter().all(|old| old.name != offer.name);
         if let Some(fixes) = &mut fixes
-            && offers.iter().any(is_successor)
+            && candidates.packages().any(is_successor)
         {
             let fixed = repoquery(host, query(host, "repoquery --security"))?;
             fixes.extend(fixed.into_iter().filter(is_successor).map(|fix| (fix.name, fix.version)));
         }
-        Ok(to_updates(host, installed, &offers, &successors, fixes.as_ref()))
+        Ok(candidates.to_updates(host, installed, fixes.as_ref()))
     }
 
     fn refresh_strictly(&self, host: &Host, _: &Args) -> Result<(), FunctionError> {

@@ -229,7 +229,7 @@ impl<'a> Resolver<'a> {
                 )));
             }
             if !is_security_only || update.is_security == Some(true) {
-                selected.insert(name, update.version);
+                selected.entry(name).or_insert(update.version);
             }
         }
         Ok(selected)

@@ -27,6 +27,17 @@ pub(super) struct Successor {
     pub(super) obsoleted: Vec<String>,
 }
 
+/// The packages in a host's indexes that could replace installed ones.
+pub(super) struct Candidates {
+    /// The newer versions of installed packages, including those on hold.
+    pub(super) upgrades: Vec<Package>,
+    /// The successors that a full update would install.
+    pub(super) successors: Vec<Successor>,
+    /// The successors that a full update would install if no package were locked. Those that are
+    /// also in `successors` may be missing.
+    pub(super) without_locks: Vec<Successor>,
+}
+
 /// The name and version of each package in a security advisory.
 pub(super) type SecurityFixes = BTreeSet<(String, String)>;
 
@@ -93,21 +104,49 @@ pub(super) fn newest_versions(host: &Host, packages: &[Package]) -> Versions {
     sorted.iter().map(|package| (package.qualified_name(host), package.version.clone())).collect()
 }
 
-/// Returns an update for the newest of each package's `offers`, unless that version or a newer one
-/// is installed. `fixes` is `None` if the host has no advisories.
+impl Candidates {
+    /// Returns all offered packages.
+    pub(super) fn packages(&self) -> impl Iterator<Item = &Package> {
+        self.upgrades.iter().chain(self.successor_packages())
+    }
+
+    /// Returns the packages that obsolete others, whether or not a lock blocks them.
+    pub(super) fn successor_packages(&self) -> impl Iterator<Item = &Package> {
+        self.successors.iter().chain(&self.without_locks).map(|successor| &successor.package)
+    }
+
+    /// Returns the updates of `installed`. `fixes` is `None` if the host has no advisories.
+    pub(super) fn to_updates(
+        &self,
+        host: &Host,
+        installed: &[InstalledPackage],
+        fixes: Option<&SecurityFixes>,
+    ) -> Vec<PackageUpdate> {
+        // A version that a lock blocks must not hide an earlier one that can be installed.
+        let mut updates = newest_updates(host, installed, &self.upgrades, &self.successors, fixes);
+        updates.extend(newest_updates(host, installed, &[], &self.without_locks, fixes));
+        updates
+    }
+}
+
+/// Returns an update for the newest version of each package in `upgrades` and `successors`, unless
+/// that version or a newer one is installed.
 ///
-/// An offer that is among `successors` is an update of each package that it obsoletes. So a package
-/// that is split has several updates.
-pub(super) fn to_updates(
+/// A successor is an update of each package that it obsoletes. So a package that is split has
+/// several updates.
+fn newest_updates(
     host: &Host,
     installed: &[InstalledPackage],
-    offers: &[Package],
+    upgrades: &[Package],
     successors: &[Successor],
     fixes: Option<&SecurityFixes>,
 ) -> Vec<PackageUpdate> {
     let is_newer = |new: &str, old: &str| is_newer_than_all(VersionScheme::Rpm, new, old);
 
-    let mut newest = newest_versions(host, offers);
+    let mut offers = upgrades.to_vec();
+    offers.extend(successors.iter().map(|successor| successor.package.clone()));
+
+    let mut newest = newest_versions(host, &offers);
     let mut updates = Vec::new();
     for offer in offers {
         let name = offer.qualified_name(host);

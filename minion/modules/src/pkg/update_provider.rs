@@ -52,8 +52,9 @@ pub(super) trait UpdateProvider {
     /// Returns each installed version of each package, in any order.
     fn packages(&self, host: &Host) -> Result<Vec<InstalledPackage>, FunctionError>;
 
-    /// Returns the updates of `installed` in the local indexes, in any order. They include those
-    /// that are on hold or cannot be installed. A package with successors can have several.
+    /// Returns the updates of `installed` in the local indexes. They include those that are on hold
+    /// or cannot be installed. A package with successors can have several. A version that a hold
+    /// blocks then comes after the one that can be installed.
     ///
     /// Fails if the list could be incomplete, as it is without a repository or without the index of
     /// one.

@@ -7,8 +7,8 @@
 
 use super::provider::Versions;
 use super::rpm_updates::{
-    Package, SecurityFixes, Successor, Summary, check_scripts, installed_packages,
-    is_timer_enabled, new_dependencies, no_repository, to_updates, unexpected_output,
+    Candidates, Package, SecurityFixes, Successor, Summary, check_scripts, installed_packages,
+    is_timer_enabled, new_dependencies, no_repository, unexpected_output,
 };
 use super::update_provider::{Simulation, Transaction, UpdateProvider};
 use super::zypper::{
@@ -38,6 +38,10 @@ const RESTART_NEEDED: i32 = 103;
 
 /// The file that lists the packages that were installed as dependencies. No command edits it.
 const AUTO_INSTALLED_FILE: &str = "/var/lib/zypp/AutoInstalled";
+
+/// The dry run of a full update, in which zypper settles conflicts by itself.
+const FORCED_UPDATE: &str =
+    "--xmlout update --dry-run --auto-agree-with-licenses --force-resolution";
 
 /// The flavours of SUSE's kernels, as in the package `kernel-default`.
 const KERNEL_FLAVOURS: [&str; 7] =
@@ -83,24 +87,28 @@ impl UpdateProvider for Zypper {
         installed: &[InstalledPackage],
     ) -> Result<Vec<PackageUpdate>, FunctionError> {
         check_indexes(host)?;
-        let mut offers = packages_in(&list(host, "--xmlout list-updates")?, "update")?;
+        let mut upgrades = packages_in(&list(host, "--xmlout list-updates")?, "update")?;
 
         // `--all` adds the updates that are locked or cannot be installed, but also those from
         // another vendor or a repository of lower priority. `info` ignores the last two kinds.
         let mut others = packages_in(&list(host, "--xmlout list-updates --all")?, "update")?;
-        others.retain(|other| offers.iter().all(|offer| offer.name != other.name));
+        others.retain(|other| upgrades.iter().all(|upgrade| upgrade.name != other.name));
         for info in describe(host, "--type=package", others.iter().map(|other| &*other.name))? {
-            offers.push(described_package(&info)?);
+            upgrades.push(described_package(&info)?);
         }
 
-        let successors = successors(host)?;
-        offers.extend(successors.iter().map(|successor| successor.package.clone()));
-        if offers.is_empty() {
+        let update = query(host, FORCED_UPDATE);
+        let successors = successors_in(host, host.query(&update)?)?;
+        let mut candidates = Candidates { upgrades, successors, without_locks: Vec::new() };
+        if has_locks(host)? {
+            candidates.without_locks = successors_in(host, run_without_locks(host, update)?)?;
+        }
+        if candidates.packages().next().is_none() {
             return Ok(Vec::new());
         }
 
-        let fixes = security_fixes(host, &successors)?;
-        Ok(to_updates(host, installed, &offers, &successors, fixes.as_ref()))
+        let fixes = security_fixes(host, &candidates)?;
+        Ok(candidates.to_updates(host, installed, fixes.as_ref()))
     }
 
     fn refresh_strictly(&self, host: &Host, args: &Args) -> Result<(), FunctionError> {
@@ -191,37 +199,26 @@ fn check_indexes(host: &Host) -> Result<(), FunctionError> {
     Ok(())
 }
 
-/// Returns the packages that `zypper update` would install in place of obsoleted ones, if no lock
-/// prevented it. `list-updates` does not have them.
+/// Returns the packages that the `output` of [`FORCED_UPDATE`] would install in place of obsoleted
+/// ones. `list-updates` does not have them.
 ///
 /// The list is empty if zypper finds no solution even by force.
-fn successors(host: &Host) -> Result<Vec<Successor>, FunctionError> {
-    let update = "--xmlout update --dry-run --auto-agree-with-licenses --force-resolution";
-    let output = run_without_locks(host, query(host, update))?;
+fn successors_in(host: &Host, output: ProgramOutput) -> Result<Vec<Successor>, FunctionError> {
     if problem(&output).is_some() {
         return Ok(Vec::new());
     }
 
     let Summary { added, changed, removed } = parse_summary(&succeeded(output)?)?;
-    if removed.is_empty() {
-        return Ok(Vec::new());
-    }
-
     let incoming = [added, changed].concat();
-    let names = incoming.iter().map(|new| &*new.name);
-    let mut successors = Vec::new();
-    for info in describe(host, "--type=package --obsoletes", names)? {
-        let obsoletes = field(&info, "Obsoletes")?;
-        let names = obsoletes.iter().filter_map(|relation| relation.split(' ').next());
-        let names = names.filter(|name| removed.iter().any(|old| old.name == *name));
-        let obsoleted = Vec::from_iter(names.map(String::from));
-        if obsoleted.is_empty() {
-            continue;
-        }
 
-        let name = described_package(&info)?.name;
-        if let Some(package) = incoming.iter().find(|new| new.name == name) {
-            successors.push(Successor { package: package.clone(), obsoleted });
+    // `info` would describe only the newest version of a successor, which a lock may block.
+    let mut successors = Vec::new();
+    for old in removed {
+        let xml = search(host, "--type=package --details --obsoletes --match-exact", [&*old.name])?;
+        let mut obsoleting = packages_in(&xml, "solvable")?;
+        obsoleting.retain(|new| incoming.contains(new));
+        for package in obsoleting {
+            successors.push(Successor { package, obsoleted: vec![old.name.clone()] });
         }
     }
     Ok(successors)
@@ -229,10 +226,6 @@ fn successors(host: &Host) -> Result<Vec<Successor>, FunctionError> {
 
 /// Runs a [`query`] as if no package were locked. zypper has a setting for that, but no option.
 fn run_without_locks(host: &Host, query: Program) -> Result<ProgramOutput, FunctionError> {
-    if !has_locks(host)? {
-        return host.query(&query);
-    }
-
     let scratch = private_directory().map_err(cannot("write to", std::env::temp_dir()))?;
     let path = scratch.path().join("zypp.conf");
     let config = host.read_config(CONFIG_FILE)? + "\n[main]\nlocksfile.apply = false\n";
@@ -241,11 +234,11 @@ fn run_without_locks(host: &Host, query: Program) -> Result<ProgramOutput, Funct
     host.query(&query.env("ZYPP_CONF", path.to_string_lossy()))
 }
 
-/// Returns the fixes in the security patches that the host lacks or that name one of `successors`.
-/// Returns `None` if no patch of any kind concerns an installed package.
+/// Returns the fixes in the security patches that the host lacks or that name a successor in
+/// `candidates`. Returns `None` if no patch of any kind concerns an installed package.
 fn security_fixes(
     host: &Host,
-    successors: &[Successor],
+    candidates: &Candidates,
 ) -> Result<Option<SecurityFixes>, FunctionError> {
     let xml = list(host, "--xmlout list-patches --all")?;
     let mut patches = elements(&xml, "update");
@@ -254,7 +247,7 @@ fn security_fixes(
     }
 
     // The status of a patch reflects only the packages that are installed.
-    let for_successors = patches_for(host, successors)?;
+    let for_successors = patches_for_successors(host, candidates)?;
     patches.retain(|patch| attribute(patch, "category") == "security");
     patches.retain(|patch| match attribute(patch, "status") {
         "applied" | "not-needed" => for_successors.contains(attribute(patch, "name")),
@@ -274,18 +267,18 @@ fn security_fixes(
     Ok(Some(fixes))
 }
 
-/// Returns the names of the patches that update any of `successors`. The search matches substrings
-/// of package names, so the result can have further patches.
-fn patches_for(host: &Host, successors: &[Successor]) -> Result<BTreeSet<String>, FunctionError> {
-    if successors.is_empty() {
+/// Returns the names of the patches that update a successor in `candidates`. The search matches
+/// substrings of package names, so the result can have further patches.
+fn patches_for_successors(
+    host: &Host,
+    candidates: &Candidates,
+) -> Result<BTreeSet<String>, FunctionError> {
+    let names = BTreeSet::from_iter(candidates.successor_packages().map(|package| &*package.name));
+    if names.is_empty() {
         return Ok(BTreeSet::new());
     }
 
-    let names = successors.iter().map(|successor| &*successor.package.name);
-    let search = query(host, "--xmlout search --type=patch --conflicts --match-substrings");
-    let output = host.query(&search.args(names))?;
-    let xml = if output.retcode == NOT_FOUND { String::new() } else { succeeded(output)? };
-
+    let xml = search(host, "--type=patch --conflicts --match-substrings", names)?;
     let patches = elements(&xml, "solvable");
     Ok(patches.iter().map(|patch| attribute(patch, "name").into()).collect())
 }
@@ -329,6 +322,17 @@ fn read(host: &Host, query: &Program) -> Result<String, FunctionError> {
 fn list(host: &Host, words: &str) -> Result<String, FunctionError> {
     let xml = read(host, &query(host, words))?;
     if xml.contains("</update-status>") { Ok(xml) } else { Err(unexpected_output("zypper", &xml)) }
+}
+
+/// Runs `zypper search` with `options`. Returns the XML, which is empty if nothing matches `names`.
+fn search<'a>(
+    host: &Host,
+    options: &str,
+    names: impl IntoIterator<Item = &'a str>,
+) -> Result<String, FunctionError> {
+    let search = query(host, "--xmlout search").args(options.split(' ')).args(names);
+    let output = host.query(&search)?;
+    if output.retcode == NOT_FOUND { Ok(String::new()) } else { succeeded(output) }
 }
 
 /// Runs `zypper info` with `options`, and returns its text for each of `names`.

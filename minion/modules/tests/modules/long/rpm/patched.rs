@@ -164,6 +164,23 @@ fn with_dnf_a_version_that_obsoletes_a_held_package_does_not_hide_an_earlier_upd
 }
 
 #[test]
+fn a_successor_of_a_held_package_does_not_hide_an_earlier_successor_of_a_free_one() {
+    with_each_manager(|host| {
+        host.publish(
+            "have alpha 1; build alpha 2; have free 1; have held 1
+            build new 2 'Obsoletes: free'; build new 3 'Obsoletes: free held'
+            advise security alpha-2 new-3",
+        );
+        host.call("pkg.hold held");
+
+        // The fix in version 3 is still pending.
+        assert_eq!(host.updates()["held 3-1"], true);
+        let changes = plan(host);
+        assert_eq!([&changes["free"], &changes["new"]], [&change("1-1", ""), &change("", "2-1")]);
+    });
+}
+
+#[test]
 fn a_kernel_is_installed_beside_the_running_one() {
     with_each_manager(|host| {
         // Version 8 has the file of the running kernel. It is the oldest, but was installed last.
