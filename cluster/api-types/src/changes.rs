@@ -9,10 +9,11 @@ use saltern_wire::plan::{ChangeCause, PlanId};
 use saltern_wire::stale::Staleness;
 use saltern_wire::state_run::StateStatus;
 use saltern_wire::undo::{PERIOD_DEFAULT, STEP_MODULE, UNDO};
-use saltern_wire::{JobId, LogicalTime, MinionId, Value};
+use saltern_wire::{JobId, LogicalTime, MinionId, Value, cast};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 
 /// The changes that the states of one job made or would make, grouped across all minions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -84,12 +85,15 @@ pub struct Drift {
     /// The states that had drifted and that no later run has fixed.
     pub states: Vec<StateSummary>,
     /// The number of further drifted states that are not listed, because the plan is no longer in
-    /// the job cache or has found very many. A new plan shows them.
+    /// the job cache, or because the answer would be too large.
     #[serde(default)]
     pub unlisted: u32,
     /// The leftovers that the plan found, if it was made with `leftovers=True`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leftovers: Vec<Leftover>,
+    /// The number of leftovers that are not listed, because the answer would be too large.
+    #[serde(default)]
+    pub unlisted_leftovers: u32,
     /// The stale environments that the plan used.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stale: Vec<Staleness>,
@@ -148,6 +152,17 @@ impl Drift {
     /// Returns whether any state is still drifted, whether or not it is listed.
     pub fn has_drift(&self) -> bool {
         !self.states.is_empty() || self.unlisted > 0
+    }
+
+    /// Returns whether the plan has found leftovers, whether or not they are listed.
+    pub fn has_leftovers(&self) -> bool {
+        !self.leftovers.is_empty() || self.unlisted_leftovers > 0
+    }
+
+    /// Replaces the lists of states and leftovers with their numbers.
+    pub fn drop_details(&mut self) {
+        self.unlisted += cast::saturating::<u32>(mem::take(&mut self.states).len());
+        self.unlisted_leftovers += cast::saturating::<u32>(mem::take(&mut self.leftovers).len());
     }
 }
 

@@ -248,8 +248,7 @@ pub(super) fn notable_results(value: &Value) -> Option<Markup> {
 /// Renders a summary of the latest drift checks, and a section for each distinct finding.
 fn drift_body(checks: &[Drift], now: LogicalTime) -> Markup {
     let drifted: Vec<&Drift> = checks.iter().filter(|check| check.has_drift()).collect();
-    let with_leftovers: Vec<&Drift> =
-        checks.iter().filter(|check| !check.leftovers.is_empty()).collect();
+    let with_leftovers: Vec<&Drift> = checks.iter().filter(|check| check.has_leftovers()).collect();
     let groups = equal_findings(checks);
     let (shown, folded) = groups.split_at(groups.len().min(ENTRIES_SHOWN));
     let oldest_check = checks.iter().map(|check| check.checked).min();
@@ -289,8 +288,13 @@ fn drift_body(checks: &[Drift], now: LogicalTime) -> Markup {
 /// Groups the `checks` that have found something by their findings. The largest group is first.
 fn equal_findings(checks: &[Drift]) -> Vec<Vec<&Drift>> {
     let mut groups: BTreeMap<String, Vec<&Drift>> = BTreeMap::new();
-    for check in checks.iter().filter(|check| check.has_drift() || !check.leftovers.is_empty()) {
-        let findings = serde_json::json!([check.states, check.unlisted, check.leftovers]);
+    for check in checks.iter().filter(|check| check.has_drift() || check.has_leftovers()) {
+        let findings = serde_json::json!([
+            check.states,
+            check.unlisted,
+            check.leftovers,
+            check.unlisted_leftovers
+        ]);
         groups.entry(findings.to_string()).or_default().push(check);
     }
 
@@ -323,13 +327,16 @@ fn drift_section(group: &[&Drift], now: LogicalTime) -> Markup {
             @if drift.unlisted > 0 {
                 p {
                     (badge(Tone::Warn, "drift")) " " (plural(drift.unlisted, "state"))
-                    " not listed, because the plan has expired or is very long. Check again to \
-                     see the changes."
+                    " not listed, because the plan has expired or is very long. Open the plan, or \
+                     check again."
                 }
             }
             (render_first(NESTED_ITEMS_MAX, drift.leftovers.iter(), |leftover| {
                 leftover_entry(leftover, None)
             }))
+            @if drift.unlisted_leftovers > 0 {
+                p { (plural(drift.unlisted_leftovers, "leftover")) " not listed, for lack of room." }
+            }
         }
     }
 }
@@ -472,5 +479,14 @@ mod tests {
         assert_eq!(html.matches("<section>").count(), 2);
         assert!(html.contains("<h2>800 minions</h2>") && html.contains(">db-1<"), "{html}");
         assert!(!html.contains("clean"), "{html}");
+    }
+
+    #[test]
+    fn unlisted_leftovers_are_a_finding() {
+        let checks = [Drift { unlisted_leftovers: 3, ..check("db-1", 0) }];
+
+        let html = drift_body(&checks, LogicalTime::ZERO).into_string();
+
+        assert!(html.contains("With leftovers") && html.contains("3 leftovers not"), "{html}");
     }
 }

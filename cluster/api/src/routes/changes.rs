@@ -38,16 +38,13 @@ pub async fn show(
 /// Handles `GET /v1/drift`: returns, for each minion that the operator may read, how it has drifted
 /// from its Salt states.
 ///
-/// Fails if the tables cannot be read or the result is too large.
+/// Fails if the tables cannot be read.
 pub async fn drift(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     _: Fresh,
 ) -> ApiResult<Vec<Drift>> {
-    api.read_unpinned(move |_, tables| {
-        changes::drift(tables, &operator.scope).map_err(view_error_to_http)
-    })
-    .await
+    api.read_unpinned(move |_, tables| Ok(changes::drift(tables, &operator.scope)?)).await
 }
 
 fn view_error_to_http(error: ViewError) -> HttpError {

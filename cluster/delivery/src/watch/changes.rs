@@ -169,21 +169,25 @@ pub fn planned_outcome(
 /// to need changes. The result is sorted by minion id.
 ///
 /// The state machine decides which plans count and which of their states are still drifted. This
-/// function adds the details from the plans' returns, up to [`PLAN_BYTES_MAX`] for each minion.
+/// function adds the details from the plans' returns, up to [`PLAN_BYTES_MAX`] for each minion and
+/// [`DISTINCT_BYTES_MAX`] in all. Findings that do not fit are only counted.
 ///
-/// Fails with `Large` if the result is too large, and with `Store` if the tables cannot be read.
-pub fn drift(tables: &Tables, scope: &ReadScope) -> Result<Vec<Drift>, ViewError> {
+/// Fails if the tables cannot be read.
+pub fn drift(tables: &Tables, scope: &ReadScope) -> Result<Vec<Drift>, StoreError> {
     let mut minions = tables.accepted();
     minions.retain(|(_, minion)| scope.contains(minion));
     minions.sort_by(|(_, one), (_, other)| one.cmp(other));
 
     // Many minions share a plan, so each job is read only once.
     let mut revisions_by_job = BTreeMap::new();
-    let json_bytes = |drift: &Drift| json!(drift).to_string().len();
     let mut drifts = Vec::new();
-    let mut bytes = 0;
+
+    // Half of the room is reserved in equal shares, so that no minion can take that of the others.
+    let share = DISTINCT_BYTES_MAX / 2 / minions.len().max(1);
+    let mut room = DISTINCT_BYTES_MAX / 2;
     for (ordinal, minion) in minions {
-        let bytes_max = bytes + PLAN_BYTES_MAX;
+        room += share;
+        let room_min = room.saturating_sub(PLAN_BYTES_MAX);
         for (age, plan) in tables.health_of(ordinal)?.plans.iter().rev().enumerate() {
             let revisions = match revisions_by_job.entry(plan.jid) {
                 Entry::Occupied(known) => known.into_mut(),
@@ -195,14 +199,15 @@ pub fn drift(tables: &Tables, scope: &ReadScope) -> Result<Vec<Drift>, ViewError
             let is_newest_stored = age == 0 && record.is_some();
             let value = record.map(|record| record.outcome.value).unwrap_or_default();
             let mut drift = describe_drift(&minion, plan, value, revisions.as_ref());
-            if bytes + json_bytes(&drift) > bytes_max {
-                drift = describe_drift(&minion, plan, Value::Null, None);
+            let bytes = json!([drift.states, drift.leftovers]).to_string().len();
+            if room_min + bytes <= room {
+                room -= bytes;
+            } else {
+                drift.drop_details();
             }
 
             // An entry without findings shows when the minion was last checked.
-            if is_newest_stored || plan.drifted.count() > 0 || !drift.leftovers.is_empty() {
-                bytes += json_bytes(&drift);
-                check_size(plan.jid, bytes)?;
+            if is_newest_stored || plan.drifted.count() > 0 || drift.has_leftovers() {
                 drifts.push(drift);
             }
         }
@@ -233,6 +238,7 @@ fn describe_drift(
         unlisted: plan.drifted.count().saturating_sub(cast::saturating::<u32>(states.len())),
         states,
         leftovers,
+        unlisted_leftovers: 0,
         stale,
     }
 }

@@ -1,6 +1,7 @@
 //! Tests of the runners `patch.run` and `rollout.run`, which mostly the schedule `shop` calls.
 
 use super::*;
+use saltern_api_types::changes::Drift;
 use saltern_api_types::wording::run_outcome_text;
 use saltern_delivery::watch::changes::{drift, planned_outcome};
 use saltern_model::access::ReadScope;
@@ -8,7 +9,9 @@ use saltern_model::stock::StockKey;
 use saltern_store::gateway::GatewayCommand;
 use saltern_wire::freeze::RunSource;
 use saltern_wire::patch::{PATCHED_TAG, REBOOT_TAG, RUNS_MASTER_KEY};
-use saltern_wire::plan::{CAUSE_KEY, ChangeCause, DRY_RUN_ONLY_KEY, FAULTY_KEY, REFUSED_KEY};
+use saltern_wire::plan::{
+    CAUSE_KEY, ChangeCause, DRY_RUN_ONLY_KEY, FAULTY_KEY, LEFTOVERS_KEY, REFUSED_KEY,
+};
 use saltern_wire::stock::STOCK_KEY;
 use std::ops::RangeInclusive;
 
@@ -95,6 +98,7 @@ impl Fleet {
         let mut large = planned(Value::Null);
         large[PATCHED_TAG]["changes"] = changes;
         large[PATCHED_TAG][CAUSE_KEY] = json!(ChangeCause::Drift);
+        large[PATCHED_TAG][LEFTOVERS_KEY] = json!([{ "kind": "file", "name": "/a", "sls": "a" }]);
         self.return_plan(number..=number, large).await;
 
         let plan = self.runner_plans()[0].jid;
@@ -281,6 +285,22 @@ async fn one_huge_plan_does_not_hide_the_drift_of_the_others() {
 
     let counts = Vec::from_iter(drifts.iter().map(|drift| (drift.states.len(), drift.unlisted)));
     assert_eq!(counts[..2], [(0, 1), (1, 0)]);
+    assert_eq!((drifts[0].leftovers.len(), drifts[0].unlisted_leftovers), (0, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_large_plans_leave_room_for_the_drift_of_the_others() {
+    let fleet = Fleet::planning(&states()).await;
+    for number in 1..=5 {
+        fleet.return_large_plan(number, json!({ "a": "\u{1}".repeat(1_250_000) })).await;
+    }
+    fleet.return_large_plan(6, json!({ "a": "\u{1}".repeat(300_000) })).await;
+
+    let drifts = drift(fleet.world.replica.tables(), &ReadScope::default()).unwrap();
+
+    let listed = Vec::from_iter(drifts.iter().map(|drift| drift.states.len()));
+    assert_eq!(listed[..6], [1, 1, 1, 0, 0, 1]);
+    assert!(drifts[..6].iter().all(Drift::has_drift));
 }
 
 #[tokio::test(start_paused = true)]
