@@ -199,20 +199,38 @@ pub fn drift(tables: &Tables, scope: &ReadScope) -> Result<Vec<Drift>, StoreErro
             let is_newest_stored = age == 0 && record.is_some();
             let value = record.map(|record| record.outcome.value).unwrap_or_default();
             let mut drift = describe_drift(&minion, plan, value, revisions.as_ref());
-            let bytes = json!([drift.states, drift.leftovers]).to_string().len();
-            if room_min + bytes <= room {
-                room -= bytes;
-            } else {
-                drift.drop_details();
-            }
 
             // An entry without findings shows when the minion was last checked.
             if is_newest_stored || plan.drifted.count() > 0 || drift.has_leftovers() {
+                room -= shorten(&mut drift, room - room_min);
                 drifts.push(drift);
             }
         }
     }
     Ok(drifts)
+}
+
+/// Shortens the lists in `drift` to at most `bytes_max` of JSON, and returns their size. The
+/// findings give way first, because stale environments may mean that they are wrong.
+///
+/// An entry that is stale stays so. Its shortest form has a bounded size, and may exceed
+/// `bytes_max` without being counted.
+fn shorten(drift: &mut Drift, bytes_max: usize) -> usize {
+    if json!([[], [], drift.stale]).to_string().len() > bytes_max {
+        drift.stale.truncate(1);
+        for problem in &mut drift.stale {
+            problem.environments.truncate(1);
+            problem.source = "a source".into();
+            problem.reason = "see `saltern files environments` for this and other problems".into();
+        }
+    }
+
+    let size =
+        |drift: &Drift| json!([drift.states, drift.leftovers, drift.stale]).to_string().len();
+    if size(drift) > bytes_max {
+        drift.drop_details();
+    }
+    size(drift).min(bytes_max)
 }
 
 /// Describes the findings of `plan` on `minion`. `value` is the minion's return, or null if the job
@@ -301,5 +319,40 @@ fn check_size(jid: JobId, bytes: usize) -> Result<(), ViewError> {
         Err(ViewError::Large { jid, bytes_max: DISTINCT_BYTES_MAX })
     } else {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saltern_wire::LogicalTime;
+
+    #[test]
+    fn stale_environments_count_against_the_room_and_never_disappear() {
+        let problem = json!({
+            "tree": "files",
+            "environments": ["base", "dev"],
+            "source": "git",
+            "since": LogicalTime::ZERO,
+            "reason": "a".repeat(500),
+        });
+        let full = Drift {
+            minion: "web-1".parse().unwrap(),
+            jid: JobId::mint(LogicalTime::ZERO, 1),
+            checked: LogicalTime::ZERO,
+            states: Vec::new(),
+            unlisted: 0,
+            leftovers: Vec::new(),
+            unlisted_leftovers: 0,
+            stale: vec![serde_json::from_value(problem).unwrap(); 16],
+        };
+
+        let mut drift = full.clone();
+        assert!(shorten(&mut drift, 16_000) > 8_000);
+        assert_eq!(drift, full);
+
+        assert!(shorten(&mut drift, 8_000) < 250);
+        assert_eq!(shorten(&mut drift, 0), 0);
+        assert_eq!(drift.stale.len(), 1);
     }
 }
