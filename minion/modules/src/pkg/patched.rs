@@ -229,6 +229,7 @@ impl<'a> Resolver<'a> {
                 )));
             }
             if !is_security_only || update.is_security == Some(true) {
+                // Of several versions of a successor, the one that no lock blocks comes first.
                 selected.entry(name).or_insert(update.version);
             }
         }
