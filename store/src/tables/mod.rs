@@ -120,7 +120,7 @@ pub struct Tables {
     /// are applied.
     kv: RwLock<Arc<dyn Kv>>,
     /// The index for searches of packages. It is locked before `live`, and never for applying.
-    pub(crate) package_catalog: RwLock<PackageCatalog>,
+    pub(crate) package_catalog: Mutex<PackageCatalog>,
     health: StoreHealth,
 }
 
@@ -187,7 +187,7 @@ impl Tables {
             swap_lock: Mutex::default(),
             latest,
             kv,
-            package_catalog: RwLock::default(),
+            package_catalog: Mutex::default(),
             health,
         }))
     }

@@ -56,7 +56,7 @@ pub use minions::FactsRecord;
 pub use orchestrations::StoredOrchestration;
 pub use packages::{
     HostPackages, PackageHistory, PackageMatch, PackageMatches, PackageSearch, PackageSearchError,
-    StoredPackages,
+    PackageSummaries, StoredPackages,
 };
 pub use targets::{MineReader, SelectError};
 pub use unfinished::UnfinishedJob;

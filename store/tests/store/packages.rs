@@ -120,6 +120,7 @@ fn search(tables: &Tables, pattern: &str, minions: &[u32]) -> Vec<String> {
     loop {
         let search = PackageSearch { pattern, minions, after: next.as_deref(), limit: 2 };
         let page = tables.search_packages(&search, &mut Budget::full()).unwrap();
+        assert_eq!(page.summaries, tables.package_summaries().unwrap());
         for one in page.matches {
             let update = one
                 .update

@@ -24,6 +24,7 @@ pub use table::{Coverage, MinionPresence, PresenceChange, PresenceTransition};
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use roaring::RoaringBitmap;
 use saltern_consensus::mesh::Mesh;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::mesh::presence::{
@@ -137,6 +138,12 @@ impl Presence {
     pub fn all(&self) -> BTreeSet<MinionId> {
         let now = self.now();
         self.inner.table.lock().connected(now)
+    }
+
+    /// Returns the ordinals of the minions that [`Self::all`] names, which is much cheaper.
+    pub fn ordinals(&self) -> RoaringBitmap {
+        let now = self.now();
+        self.inner.table.lock().live_sessions(now).map(|session| session.ordinal.0).collect()
     }
 
     /// Returns the number of stock minions among the sessions that `master` last reported,

@@ -24,6 +24,10 @@ use saltern_wire::Ordinal;
 use saltern_wire::packages::{
     HostDetails, InstalledPackage, InvalidReport, ListItem, ListText, PackageUpdate, PackedList,
 };
+use std::collections::BTreeMap;
+
+/// The summaries of the packages of the hosts that have reported.
+pub type PackageSummaries = BTreeMap<Ordinal, PackageSummary>;
 
 /// The last usable report of one host. It is empty if there has been none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -44,6 +48,14 @@ impl Tables {
     /// Fails if the tables cannot be read.
     pub fn package_summary(&self, ordinal: Ordinal) -> Result<PackageSummary, StoreError> {
         self.read_checked(|live| Ok(packages::host(&live.kv, ordinal)?.summary))
+    }
+
+    /// Returns the summaries of all hosts, much faster than one at a time.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn package_summaries(&self) -> Result<PackageSummaries, StoreError> {
+        let rows = self.read_checked(|live| packages::hosts(&live.kv))?;
+        Ok(rows.map(|(ordinal, row)| (ordinal, row.summary)).collect())
     }
 
     /// Returns the details of the report of the minion `ordinal`, without reading a list.

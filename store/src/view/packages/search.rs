@@ -2,12 +2,13 @@
 //!
 //! A search does not block applying, so it may see different hosts at different log indexes.
 
-use super::{StoredPackages, read_list, text_of};
+use super::{PackageSummaries, StoredPackages, read_list, text_of};
 use crate::error::StoreError;
 use crate::package_catalog::{HashesByMinion, PackageCatalog};
 use crate::table::{absent_if_bad, packages};
 use crate::tables::Tables;
 use roaring::RoaringBitmap;
+use saltern_model::packages::PackageSummary;
 use saltern_wire::Ordinal;
 use saltern_wire::packages::{InstalledPackage, ListItem, PackageUpdate};
 use saltern_wire::target::{Budget, Glob, OverBudget};
@@ -50,6 +51,9 @@ pub struct PackageMatches {
     pub matches: Vec<PackageMatch>,
     /// The value of `after` for the next page, or `None` on the last one.
     pub next: Option<String>,
+    /// The summaries of the reports that were searched. With an older summary, a host that has just
+    /// got a new kernel would seem to need no reboot.
+    pub summaries: PackageSummaries,
 }
 
 /// The reason why a search for packages has failed.
@@ -75,19 +79,21 @@ impl Tables {
         search: &PackageSearch<'_>,
         budget: &mut Budget,
     ) -> Result<PackageMatches, PackageSearchError> {
-        self.update_package_catalog()?;
         let mut found = Found::new();
 
-        let catalog = self.package_catalog.read();
+        let mut catalog = self.package_catalog.lock();
+        let mut summaries = self.update_catalog(&mut catalog)?;
         let unlisted = (&catalog.installed.unlisted | &catalog.updates.unlisted) & search.minions;
         let minions = &(search.minions - &unlisted);
         find(&catalog, &PackageSearch { minions, ..*search }, budget, &mut found)?;
         drop(catalog);
 
-        for minion in unlisted {
-            find(&self.catalog_of(Ordinal(minion), budget)?, search, budget, &mut found)?;
+        for ordinal in unlisted.into_iter().map(Ordinal) {
+            let (catalog, summary) = self.catalog_of(ordinal, budget)?;
+            summaries.insert(ordinal, summary);
+            find(&catalog, search, budget, &mut found)?;
         }
-        Ok(into_page(found, search.limit))
+        Ok(into_page(found, search.limit, summaries))
     }
 
     /// Reads the lists that have changed into the catalog of packages. Each search begins with
@@ -95,22 +101,7 @@ impl Tables {
     ///
     /// Fails if the tables cannot be read.
     pub fn update_package_catalog(&self) -> Result<(), StoreError> {
-        let mut catalog = self.package_catalog.write();
-
-        let mut installed = HashesByMinion::new();
-        let mut updates = HashesByMinion::new();
-        for (ordinal, row) in self.read_checked(|live| packages::hosts(&live.kv))? {
-            installed.extend(row.installed.map(|list| (ordinal.0, list.hash)));
-            updates.extend(row.updates.map(|list| (ordinal.0, list.hash)));
-        }
-
-        // A bad list stays out of the catalog, so it fails only the searches of its hosts.
-        let load = |hash| {
-            let list = absent_if_bad(self.read_checked(|live| packages::list(&live.kv, hash)))?;
-            Ok(list.and_then(|list| list.decode_opaque().ok()))
-        };
-        catalog.installed.update(&installed, load)?;
-        catalog.updates.update(&updates, load)
+        self.update_catalog(&mut self.package_catalog.lock()).map(drop)
     }
 
     /// Returns whether any host has reported its packages. Fails if the tables cannot be read.
@@ -121,15 +112,37 @@ impl Tables {
     /// Empties the catalog of packages, and lets it be full at `bytes_max`. It is for tests.
     #[doc(hidden)]
     pub fn limit_package_catalog(&self, bytes_max: usize) {
-        *self.package_catalog.write() = PackageCatalog::with_limit(bytes_max);
+        *self.package_catalog.lock() = PackageCatalog::with_limit(bytes_max);
     }
 
-    /// Builds a catalog of the minion `ordinal` alone, and charges `budget` for that.
+    /// Brings `catalog` up to date, and returns the summaries of the reports that it then has.
+    fn update_catalog(&self, catalog: &mut PackageCatalog) -> Result<PackageSummaries, StoreError> {
+        let mut installed = HashesByMinion::new();
+        let mut updates = HashesByMinion::new();
+        let mut summaries = PackageSummaries::new();
+        for (ordinal, row) in self.read_checked(|live| packages::hosts(&live.kv))? {
+            installed.extend(row.installed.map(|list| (ordinal.0, list.hash)));
+            updates.extend(row.updates.map(|list| (ordinal.0, list.hash)));
+            summaries.insert(ordinal, row.summary);
+        }
+
+        // A bad list stays out of the catalog, so it fails only the searches of its hosts.
+        let load = |hash| {
+            let list = absent_if_bad(self.read_checked(|live| packages::list(&live.kv, hash)))?;
+            Ok(list.and_then(|list| list.decode_opaque().ok()))
+        };
+        catalog.installed.update(&installed, load)?;
+        catalog.updates.update(&updates, load)?;
+        Ok(summaries)
+    }
+
+    /// Builds a catalog of the minion `ordinal` alone, and charges `budget` for that. Also returns
+    /// the summary of the same report.
     fn catalog_of(
         &self,
         ordinal: Ordinal,
         budget: &mut Budget,
-    ) -> Result<PackageCatalog, PackageSearchError> {
+    ) -> Result<(PackageCatalog, PackageSummary), PackageSearchError> {
         let stored = self.read_checked(|live| {
             StoredPackages::read(&live.kv, ordinal, |used| read_list(&live.kv, used))
         })?;
@@ -142,7 +155,7 @@ impl Tables {
         let mut catalog = PackageCatalog::default();
         catalog.installed.add(&installed, &minions);
         catalog.updates.add(&updates, &minions);
-        Ok(catalog)
+        Ok((catalog, stored.row.summary))
     }
 }
 
@@ -194,8 +207,8 @@ fn has_name(line: &str, pattern: &Glob, budget: &mut Budget) -> Result<bool, Ove
     Ok(pattern.matches_within(name, budget)? || pattern.matches_within(source, budget)?)
 }
 
-fn into_page(mut found: Found, limit: usize) -> PackageMatches {
-    let mut page = PackageMatches::default();
+fn into_page(mut found: Found, limit: usize, summaries: PackageSummaries) -> PackageMatches {
+    let mut page = PackageMatches { summaries, ..PackageMatches::default() };
     if found.len() > limit {
         found.pop_last();
         page.next = found.keys().next_back().cloned();

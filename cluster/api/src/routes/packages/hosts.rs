@@ -4,7 +4,6 @@
 //! version never looks fixed on a host that needs a reboot or has no current data.
 
 use crate::routes::Api;
-use crate::routes::minion::kind_of;
 use roaring::RoaringBitmap;
 use saltern_api_types::Presence;
 use saltern_api_types::packages::{
@@ -13,8 +12,8 @@ use saltern_api_types::packages::{
 use saltern_model::access::ReadScope;
 use saltern_model::packages::PatchStatus::Unknown;
 use saltern_model::packages::{PackageSummary, Reporter, STALE_AFTER, UnknownReason, UpdateCounts};
-use saltern_store::StoreError;
-use saltern_store::view::PackageMatch;
+use saltern_store::view::{PackageMatch, PackageSummaries};
+use saltern_store::{StoreError, Tables};
 use saltern_wire::packages::{HostDetails, InstalledPackage, InventoryProblem, PackageUpdate};
 use saltern_wire::{LogicalTime, MinionId, Ordinal, cast};
 use std::collections::BTreeMap;
@@ -37,13 +36,8 @@ pub(crate) struct Fleet {
 impl Host {
     /// Combines the `summary` of a minion with its present connection.
     pub(crate) fn new(api: &Api, ordinal: Ordinal, id: MinionId, summary: PackageSummary) -> Self {
-        let reporter = if !kind_of(api.consensus.tables(), &id).is_native() {
-            Reporter::Stock
-        } else if api.presence.where_is(&id).presence == Presence::Connected {
-            Reporter::Online
-        } else {
-            Reporter::Offline
-        };
+        let is_connected = api.presence.where_is(&id).presence == Presence::Connected;
+        let reporter = reporter_of(api, ordinal, is_connected);
         Self { id, ordinal, summary, reporter, now: api.consensus.now() }
     }
 
@@ -157,7 +151,28 @@ impl Host {
 }
 
 impl Fleet {
-    /// Reads the minions in `scope` that are `targeted`, or all of them if there is no target.
+    /// Combines the `minions` with their `summaries` and their present connections. Those without a
+    /// summary have never reported.
+    pub(crate) fn new(
+        api: &Api,
+        minions: Vec<(Ordinal, MinionId)>,
+        mut summaries: PackageSummaries,
+    ) -> Self {
+        let connected = api.presence.ordinals();
+        let now = api.consensus.now();
+
+        let mut hosts = Vec::new();
+        for (ordinal, id) in minions {
+            let summary = summaries.remove(&ordinal).unwrap_or_default();
+            let reporter = reporter_of(api, ordinal, connected.contains(ordinal.0));
+            hosts.push(Host { id, ordinal, summary, reporter, now });
+        }
+
+        hosts.sort_unstable_by(|one, other| one.id.cmp(&other.id));
+        Self { hosts }
+    }
+
+    /// Reads the minions that [`select`] returns.
     ///
     /// Fails if the tables cannot be read.
     pub(crate) fn read(
@@ -166,15 +181,7 @@ impl Fleet {
         targeted: Option<&RoaringBitmap>,
     ) -> Result<Self, StoreError> {
         let tables = api.consensus.tables();
-        let mut hosts = Vec::new();
-        for (ordinal, id) in tables.accepted() {
-            if targeted.is_none_or(|targeted| targeted.contains(ordinal.0)) && scope.contains(&id) {
-                hosts.push(Host::new(api, ordinal, id, tables.package_summary(ordinal)?));
-            }
-        }
-
-        hosts.sort_unstable_by(|one, other| one.id.cmp(&other.id));
-        Ok(Self { hosts })
+        Ok(Self::new(api, select(tables, scope, targeted), tables.package_summaries()?))
     }
 
     /// Counts the minions by status.
@@ -241,6 +248,29 @@ impl Fleet {
     fn ids(&self, members: &RoaringBitmap) -> Vec<MinionId> {
         let hosts = self.hosts.iter().filter(|host| members.contains(host.ordinal.0));
         hosts.map(|host| host.id.clone()).collect()
+    }
+}
+
+/// Returns the minions in `scope` that are `targeted`, or all of them if there is no target.
+pub(super) fn select(
+    tables: &Tables,
+    scope: &ReadScope,
+    targeted: Option<&RoaringBitmap>,
+) -> Vec<(Ordinal, MinionId)> {
+    let mut minions = tables.accepted();
+    minions.retain(|(ordinal, id)| {
+        targeted.is_none_or(|targeted| targeted.contains(ordinal.0)) && scope.contains(id)
+    });
+    minions
+}
+
+fn reporter_of(api: &Api, ordinal: Ordinal, is_connected: bool) -> Reporter {
+    if api.consensus.tables().is_stock(ordinal) {
+        Reporter::Stock
+    } else if is_connected {
+        Reporter::Online
+    } else {
+        Reporter::Offline
     }
 }
 

@@ -52,8 +52,8 @@ pub async fn search(
     let targeted = resolve_target(&api, &operator, &query.selection).await?;
 
     api.read_unpinned(move |api, tables| {
-        let fleet = Fleet::read(api, &operator.scope, targeted.as_ref())?;
-        let minions = fleet.hosts.iter().map(|host| host.ordinal.0).collect();
+        let selected = hosts::select(tables, &operator.scope, targeted.as_ref());
+        let minions = selected.iter().map(|(ordinal, _)| ordinal.0).collect();
         let find = |limit| {
             let after = query.after.as_deref();
             let search = PackageSearch { pattern: &pattern, minions: &minions, after, limit };
@@ -70,6 +70,7 @@ pub async fn search(
             found = find(limit)?;
         }
 
+        let fleet = Fleet::new(api, selected, found.summaries);
         let packages = fleet.group(found.matches, query.minions);
         Ok(PackageSearchPage { packages, overview: fleet.overview(), next: found.next })
     })

@@ -656,12 +656,13 @@ impl PresenceTable {
 
     /// Returns all minions that are attached to this master or to a responsive peer.
     pub fn connected(&self, now: Duration) -> BTreeSet<MinionId> {
-        let peers = self
-            .peers
-            .values()
-            .filter(|peer| has_recent_update(peer, now))
-            .flat_map(|peer| peer.sessions.keys());
-        self.sessions.keys().chain(peers).cloned().collect()
+        self.live_sessions(now).map(|session| session.minion.clone()).collect()
+    }
+
+    /// Returns the sessions at this master and at its responsive peers. A minion may have several.
+    pub fn live_sessions(&self, now: Duration) -> impl Iterator<Item = &AttachedMinion> {
+        let responsive = self.peers.values().filter(move |peer| has_recent_update(peer, now));
+        self.sessions.values().chain(responsive.flat_map(|peer| peer.sessions.values()))
     }
 
     /// Returns the sessions that `master` last reported.
