@@ -140,7 +140,8 @@ impl Presence {
         self.inner.table.lock().connected(now)
     }
 
-    /// Returns the ordinals of the minions that [`Self::all`] names, which is much cheaper.
+    /// Returns the ordinals of the minions that are attached to this master or to a responsive
+    /// peer. Unlike [`Self::all`], it copies no ids.
     pub fn ordinals(&self) -> RoaringBitmap {
         let now = self.now();
         self.inner.table.lock().live_sessions(now).map(|session| session.ordinal.0).collect()

@@ -26,7 +26,7 @@ use saltern_wire::packages::{
 };
 use std::collections::BTreeMap;
 
-/// The summaries of the packages of the hosts that have reported.
+/// The summary of the last package report of each host. Hosts that have never reported are absent.
 pub type PackageSummaries = BTreeMap<Ordinal, PackageSummary>;
 
 /// The last usable report of one host. It is empty if there has been none.
@@ -50,7 +50,7 @@ impl Tables {
         self.read_checked(|live| Ok(packages::host(&live.kv, ordinal)?.summary))
     }
 
-    /// Returns the summaries of all hosts, much faster than one at a time.
+    /// Returns the package summaries of all hosts, from one scan of the table.
     ///
     /// Fails if the tables cannot be read.
     pub fn package_summaries(&self) -> Result<PackageSummaries, StoreError> {

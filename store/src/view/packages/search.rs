@@ -51,8 +51,8 @@ pub struct PackageMatches {
     pub matches: Vec<PackageMatch>,
     /// The value of `after` for the next page, or `None` on the last one.
     pub next: Option<String>,
-    /// The summaries of the reports that were searched. With an older summary, a host that has just
-    /// got a new kernel would seem to need no reboot.
+    /// The summaries of all hosts, including those that were not searched. A host's summary and its
+    /// matches come from the same report, so a new kernel never appears without its pending reboot.
     pub summaries: PackageSummaries,
 }
 
@@ -109,13 +109,14 @@ impl Tables {
         self.read_checked(|live| packages::has_hosts(&live.kv))
     }
 
-    /// Empties the catalog of packages, and lets it be full at `bytes_max`. It is for tests.
+    /// For tests: empties the catalog of packages, and limits each of its indexes to `bytes_max`.
     #[doc(hidden)]
     pub fn limit_package_catalog(&self, bytes_max: usize) {
         *self.package_catalog.lock() = PackageCatalog::with_limit(bytes_max);
     }
 
-    /// Brings `catalog` up to date, and returns the summaries of the reports that it then has.
+    /// Reads the lists that have changed into `catalog`. Returns the summary of each host, from the
+    /// same report as its lists.
     fn update_catalog(&self, catalog: &mut PackageCatalog) -> Result<PackageSummaries, StoreError> {
         let mut installed = HashesByMinion::new();
         let mut updates = HashesByMinion::new();

@@ -172,7 +172,7 @@ impl Fleet {
         Self { hosts }
     }
 
-    /// Reads the minions that [`select`] returns.
+    /// Reads the patch status of the accepted minions in `scope`, narrowed to `targeted` if given.
     ///
     /// Fails if the tables cannot be read.
     pub(crate) fn read(
@@ -251,7 +251,7 @@ impl Fleet {
     }
 }
 
-/// Returns the minions in `scope` that are `targeted`, or all of them if there is no target.
+/// Returns the accepted minions in `scope`, narrowed to the ordinals in `targeted` if given.
 pub(super) fn select(
     tables: &Tables,
     scope: &ReadScope,
