@@ -1,4 +1,4 @@
-//! Links the program `saltern-minion-x86_64` statically, so that it runs on every Linux.
+//! Links the programs `saltern-minion-ARCHITECTURE` statically, so that they run on every Linux.
 //!
 //! The usual way is `-C target-feature=+crt-static`. Cargo can only apply that flag to a whole
 //! build, which would compile every crate a second time. Only the final link has to differ, so this
@@ -7,8 +7,8 @@
 use std::path::PathBuf;
 use std::{env, fs, io};
 
-/// The name of the statically linked program.
-const PROGRAM: &str = "saltern-minion-x86_64";
+/// The names of the statically linked programs.
+const PROGRAMS: [&str; 2] = ["saltern-minion-x86_64", "saltern-minion-aarch64"];
 
 /// The libraries that Rust's standard library asks for, and the archives that replace each.
 const LIBRARIES: [(&str, &str); 7] = [
@@ -45,7 +45,9 @@ fn main() -> io::Result<()> {
     Ok(())
 }
 
-/// Adds `argument` to the link of the static program alone.
+/// Adds `argument` to the links of the static programs alone.
 fn link_with(argument: &str) {
-    println!("cargo::rustc-link-arg-bin={PROGRAM}={argument}");
+    for program in PROGRAMS {
+        println!("cargo::rustc-link-arg-bin={program}={argument}");
+    }
 }

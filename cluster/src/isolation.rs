@@ -4,9 +4,9 @@
 //! ```text
 //!   saltern-group    Raft core, entries and heartbeats between masters    highest priority
 //!   saltern-apply    applies log entries, unless they are few and small
-//!   saltern-common   HTTP, the inbox of returns, everything else
+//!   saltern-common   HTTP, publishing, the inbox of returns, everything else
 //!   saltern-gateway  sockets and pings of stock minions, with `salt_gateway`
-//!   saltern-session  handshakes, minion sessions, publishing              lowest priority
+//!   saltern-session  handshakes, minion sessions                          lowest priority
 //! ```
 //!
 //! The priorities matter when CPU cores are scarce. A late session only delays a response, but a
@@ -47,7 +47,7 @@ pub struct Isolation {
     pub group: Handle,
     /// The runtime that applies log entries. It has one blocking thread and runs no async tasks.
     pub apply: Handle,
-    /// The runtime for minion sessions and for publishing jobs.
+    /// The runtime for minion sessions.
     pub sessions: Handle,
     /// The runtime for the sockets of stock minions, if the master serves them.
     pub gateway: Option<Handle>,

@@ -196,6 +196,7 @@ STAGES = (
         ("real long::patching::*",),
         setup="--all",
     ),
+    Stage("arm", "builds the minion for aarch64, and emulates it", ("real long::arm::*",)),
     Stage("scale", "clusters at full size", ("real long::*",), setup="--all"),
     Stage(
         "seeds",

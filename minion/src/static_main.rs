@@ -11,7 +11,8 @@ mod program;
 use std::ffi::{c_char, c_int};
 use std::process::ExitCode;
 
-fn main() -> ExitCode {
+/// Runs the program. The program for aarch64 calls this function too.
+pub(crate) fn main() -> ExitCode {
     ignore_name_service_modules();
     program::main()
 }

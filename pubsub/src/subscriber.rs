@@ -60,6 +60,8 @@ pub struct Subscriber {
     /// The number of bytes of an incomplete frame that [`Subscriber::poll_progress`] has reported
     /// since the last genuine broadcast.
     reported_bytes: usize,
+    /// Whether a frame has been parked since [`Subscriber::poll_progress`] was last called.
+    has_parked: bool,
 }
 
 impl Subscriber {
@@ -84,6 +86,7 @@ impl Subscriber {
             ready: VecDeque::new(),
             refused: RefusedFrames::default(),
             reported_bytes: 0,
+            has_parked: false,
         })
     }
 
@@ -102,7 +105,7 @@ impl Subscriber {
     }
 
     /// Returns whether another [`CHUNK_BYTES`] of an incomplete frame have arrived since this
-    /// method last returned `true`.
+    /// method last returned `true`, or a signed frame whose key is still on its way.
     ///
     /// These bytes are not authenticated yet. Only a genuine frame resets the count, so forged
     /// bytes can count as progress at most `FANOUT_FRAME_BYTES_MAX / CHUNK_BYTES` times in a row.
@@ -112,7 +115,7 @@ impl Subscriber {
         if has_advanced {
             self.reported_bytes = arrived;
         }
-        has_advanced
+        std::mem::take(&mut self.has_parked) || has_advanced
     }
 
     /// Installs a new key for decrypting broadcasts, which the master sent through the session, and
@@ -149,6 +152,7 @@ impl Subscriber {
             {
                 self.parked_bytes += frame.len();
                 self.parked.push_back(frame);
+                self.has_parked = true;
                 return;
             }
             OpenError::UnknownEpoch { .. } => self.refused.unknown_epoch += 1,

@@ -356,17 +356,19 @@ impl Node {
             // Enter the sessions' runtime, so that all tasks spawned from here run on it.
             let _runtime_guard = sessions_runtime.as_ref().map(Handle::enter);
 
-            let sessions = Sessions::start(sessions_dependencies, listener, &tasks, stop.clone());
-            publish::start(
-                Arc::clone(&replica),
-                io.clone(),
-                publisher,
-                sessions.clone(),
-                &tasks,
-                stop.clone(),
-            );
-            sessions
+            Sessions::start(sessions_dependencies, listener, &tasks, stop.clone())
         };
+
+        // Publishing stays on this runtime, so that keepalives are on time however late sessions
+        // are.
+        publish::start(
+            Arc::clone(&replica),
+            io.clone(),
+            publisher,
+            sessions.clone(),
+            &tasks,
+            stop.clone(),
+        );
 
         // Start the parts that need the sessions.
         service.set_sessions(sessions.clone());

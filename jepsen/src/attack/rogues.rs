@@ -159,6 +159,7 @@ impl Rogues {
             role: SessionRole::default(),
             level: LEVEL,
             agent: Default::default(),
+            ping_interval_ms: None,
             token_proof: None,
         };
 

@@ -561,6 +561,7 @@ async fn attach(fleet: &StockFleet, id: &str) -> anyhow::Result<Session> {
         role: SessionRole::default(),
         level: LEVEL,
         agent: Default::default(),
+        ping_interval_ms: None,
         token_proof: None,
     };
     session.sender.send(&ToMaster::Attach(attach)).await?;

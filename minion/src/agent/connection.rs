@@ -10,7 +10,7 @@
 //! rest of the agent sees the same events in both cases.
 
 use super::subscription::Subscription;
-use crate::attach::{LivenessTimeouts, Vitals};
+use crate::attach::Vitals;
 use crate::config::publish_port::PublishPort;
 use futures::future::BoxFuture;
 use saltern_pubsub::call::{Session, SessionReceiver, SessionSender};
@@ -103,8 +103,7 @@ impl Connection {
     pub(super) fn new(
         session: Session,
         address: Address,
-        timeouts: LivenessTimeouts,
-        now: Duration,
+        vitals: Vitals,
         tasks: &TaskTracker,
     ) -> Self {
         let (outgoing, queue) = mpsc::channel(OUTGOING_MAX);
@@ -116,7 +115,7 @@ impl Connection {
             address,
             certificate: session.certificate,
             ca: session.ca,
-            vitals: Vitals::new(timeouts, now),
+            vitals,
             reported: AgentReport::default(),
             transport: TransportStatus::default(),
             admit_by: None,

@@ -76,10 +76,6 @@ const CHECK_DIR_EVERY: Duration = Duration::from_secs(5);
 /// progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 
-/// The divisor for the jitter of pings. After a sign of life, a minion shortens its ping interval
-/// by a random amount of up to a quarter.
-const PING_SPREAD: u32 = 4;
-
 /// The maximum number of bytes of uncommitted outcomes held in memory. Above this limit, pure jobs
 /// (those without side effects) are refused until some outcomes are committed.
 const MEMORY_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -425,7 +421,7 @@ impl AgentCore {
         LivenessTimeouts {
             no_quorum: NO_QUORUM_TIMEOUT + jittered(NO_QUORUM_SPREAD, random),
             ping_interval: interval,
-            ping_delay: interval - jittered(interval / PING_SPREAD, random.rotate_left(32)),
+            ping_phase: jittered(interval, random.rotate_left(32)),
             ping_timeout: self.config.ping_timeout,
             keepalive_silence_max: self.config.keepalive_silence_max,
         }

@@ -10,6 +10,7 @@ use crate::refusals::reason_of_master_list;
 use crate::trust::MasterListing;
 use saltern_wire::MasterId;
 use saltern_wire::agent::remedy_for_clone;
+use saltern_wire::cast;
 use saltern_wire::crypto::Signed;
 use saltern_wire::fanout::{Broadcast, Keepalive, Offer};
 use saltern_wire::feature_level::LEVEL;
@@ -67,6 +68,7 @@ impl AgentCore {
             credit: true,
             role,
             level: LEVEL,
+            ping_interval_ms: Some(cast::millis(self.config.ping_interval)),
             agent: self.report.bounded(),
             token_proof: (self.config.startup.enrolment_token.as_ref())
                 .map(|token| token.prove(&self.config.id, &self.identity.public_key())),
@@ -459,6 +461,15 @@ impl AgentCore {
         self.calls.relayed.handle_quorum(keepalive.quorum, now);
 
         connection.vitals.handle_keepalive(keepalive, now);
+        if let Some(KeyStatus::Accepted { ordinal }) = self.key_status
+            && keepalive.overdue.contains(&ordinal)
+        {
+            connection.vitals.handle_job_overdue(now);
+        }
+
+        if let Some(sampling) = &mut self.sampling {
+            sampling.handle_keepalive();
+        }
         let actions = self.rules.handle_time(keepalive.time);
         self.perform(actions);
         self.check_schedule_clock(keepalive.time);

@@ -11,11 +11,12 @@ use super::incoming::ConnectionAction;
 use super::loop_handle::LoopRequest;
 use super::standby::{Standby, StandbyEvent, next_standby};
 use super::{Attached, Status};
-use crate::attach::{LivenessAction, jittered};
+use crate::attach::{LivenessAction, Vitals, jittered};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use saltern_pubsub::call::{MinionCredentials, Session};
 use saltern_pubsub::channel::SessionError;
+use saltern_wire::fanout::Broadcast;
 use saltern_wire::handshake::slot::Slot;
 use saltern_wire::io::{Address, draw};
 use saltern_wire::session::{KeyStatus, MoveReason, SessionRole, ToMaster, ToMinion};
@@ -29,6 +30,14 @@ const TICK_MAX: Duration = Duration::from_secs(30);
 
 /// The pause before a minion dials any master again after its key was refused.
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
+
+/// The longest period over which minions spread their reconnects after their master has gone
+/// silent. Each has waited for seconds already, and may be the only one whose link has failed.
+const SILENT_WINDOW_MAX: Duration = Duration::from_millis(500);
+
+/// The time for which a minion stays with a master that serves none of its calls, if that master
+/// says that it is overloaded.
+const OVERLOAD_PATIENCE: Duration = Duration::from_secs(120);
 
 /// The status of the minion's primary session with a master.
 pub(super) enum PrimarySession {
@@ -270,6 +279,12 @@ impl AgentLoop {
             match connection.vitals.poll(now) {
                 LivenessAction::Fine => {}
                 LivenessAction::Ping(sequence) => {
+                    if connection.vitals.is_silent(now)
+                        && let Standby::Open { connection: standby, .. } = &mut self.standby
+                    {
+                        standby.vitals.ping_now(now);
+                    }
+
                     let round_trip = self.core.candidates.round_trip(connection.certificate.master);
                     let round_trip_us =
                         round_trip.and_then(|shortest| u64::try_from(shortest.as_micros()).ok());
@@ -289,7 +304,10 @@ impl AgentLoop {
                 }
             }
 
-            if let Some(since) = self.core.poll_refused(now) {
+            // Minions that leave an overloaded master would only overload the next one.
+            if let Some(since) = self.core.poll_refused(now)
+                && (!connection.vitals.is_overloaded() || since >= OVERLOAD_PATIENCE)
+            {
                 unusable_reason = Some(format!(
                     "the master has refused all requests for {} s; trying another master",
                     since.as_secs()
@@ -409,8 +427,8 @@ impl AgentLoop {
             Ok(session) => {
                 self.dial_warnings = DialWarnings::default();
                 self.core.report.congestion_refusal = self.core.io.transport.congestion_refusal();
-                let timeouts = self.core.liveness_timeouts();
-                let mut connection = Connection::new(session, address, timeouts, now, &self.tasks);
+                let vitals = Vitals::new(self.core.liveness_timeouts(), now);
+                let mut connection = Connection::new(session, address, vitals, &self.tasks);
                 self.core.handle_new_session(&mut connection, now);
                 self.core.connected_at = now;
 
@@ -454,6 +472,11 @@ impl AgentLoop {
                 ConnectionAction::Stay
             }
             ConnectionEvent::Broadcast(broadcast) if connection.admit_by.is_none() => {
+                if let Broadcast::Keepalive(keepalive) = &*broadcast
+                    && let Standby::Open { connection: standby, .. } = &mut self.standby
+                {
+                    standby.vitals.align_ping(Duration::from_millis(keepalive.next_ms), now);
+                }
                 self.core.handle_broadcast(connection, *broadcast, now)
             }
             ConnectionEvent::Broadcast(_) => ConnectionAction::Stay,
@@ -531,6 +554,7 @@ impl AgentLoop {
         self.core.frames_refused.set_current(connection.frames_refused());
         self.core.frames_refused.handle_ended();
         let reconnect_window = connection.vitals.reconnect_window();
+        let was_silent = connection.vitals.is_silent(now);
         drop(connection);
         self.core.handle_session_over();
 
@@ -557,13 +581,14 @@ impl AgentLoop {
 
         // Switch to the standby session. If none is ready, continue any dial that was meant for it.
         self.is_pinned = false;
-        if !self.promote(move_reason, now) {
+        if !self.promote(move_reason, reconnect_window, now) {
             self.move_reason = Some(move_reason);
             self.adopt_dialling();
             // Thousands of minions may have lost this master at the same moment. Spread their
             // reconnects over the window that the master announced.
-            let random = self.core.random();
-            self.pause_until = self.pause_until.max(now + jittered(reconnect_window, random));
+            let window_max = if was_silent { SILENT_WINDOW_MAX } else { Duration::MAX };
+            let pause = jittered(reconnect_window.min(window_max), self.core.random());
+            self.pause_until = self.pause_until.max(now + pause);
         }
     }
 

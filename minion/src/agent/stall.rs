@@ -9,7 +9,7 @@
 //! too, and the master offers the job again.
 //!
 //! A stall goes undetected if it ends before the loop was due to wake anyway. Such a stall lasts at
-//! most one ping interval.
+//! most one interval of keepalives.
 
 use saltern_wire::cast;
 use std::time::Duration;

@@ -27,7 +27,7 @@ use super::connection::{Connection, ConnectionEvent};
 use super::core::AgentCore;
 use super::incoming::{ConnectionAction, RequestedMove};
 use super::run::{AgentLoop, DialError, PrimarySession, dial_master};
-use crate::attach::{LivenessAction, Search, StandbyTarget, jittered};
+use crate::attach::{LivenessAction, Search, StandbyTarget, Vitals, jittered};
 use crate::trust::MasterListing;
 use futures::future::BoxFuture;
 use saltern_pubsub::call::Session;
@@ -109,12 +109,6 @@ impl AgentLoop {
     /// The second session is either a standby, which idles until the primary session fails, or a
     /// takeover, which is to replace the primary session by the deadline `by`.
     pub(super) fn poll_standby(&mut self, now: Duration) {
-        // With a standby ready, failover is cheap, so give up on a silent primary master sooner.
-        let has_ready_standby = self.standby.ready().is_some();
-        if let PrimarySession::Attached(connection) = &mut self.primary {
-            connection.vitals.set_has_standby(has_ready_standby);
-        }
-
         // Dial a busy master again when its time slot has come.
         if let Standby::Scheduled { target, reason, at, by } = &self.standby
             && now >= *at
@@ -140,12 +134,21 @@ impl AgentLoop {
             return;
         };
 
+        let are_standbys_full = matches!(
+            &self.primary,
+            PrimarySession::Attached(connection) if connection.vitals.are_standbys_full()
+        );
+
         // Schedule an attempt, dial the best other master when it is due, or maintain the open
         // session.
         match &mut self.standby {
             Standby::Waiting { at: None } => {
                 let delay = self.core.standby_delay();
                 self.standby = Standby::Waiting { at: Some(now + delay) };
+            }
+            // A refusal would cost another master a whole handshake.
+            Standby::Waiting { at: Some(at) } if now >= *at && are_standbys_full => {
+                *at = now + REVIEW_EVERY + jittered(REVIEW_EVERY, self.core.random());
             }
             Standby::Waiting { at: Some(at) } if now >= *at => {
                 match self.core.candidates.choose_standby(primary, self.is_pinned, now) {
@@ -353,13 +356,11 @@ impl AgentLoop {
 
         let master = session.certificate.master;
         let timeouts = self.core.liveness_timeouts();
-        let timeouts = if matches!(purpose, StandbyPurpose::Standby { .. }) {
-            timeouts.for_standby()
-        } else {
-            timeouts
+        let vitals = match purpose {
+            StandbyPurpose::Standby { .. } => Vitals::of_standby(timeouts, now),
+            StandbyPurpose::Takeover { .. } => Vitals::new(timeouts, now),
         };
-        let mut connection =
-            Connection::new(session, target.address.clone(), timeouts, now, &self.tasks);
+        let mut connection = Connection::new(session, target.address.clone(), vitals, &self.tasks);
         self.core.handle_new_session(&mut connection, now);
 
         // Behind a load balancer, a different master may have answered. Dial again, give up, or
@@ -472,6 +473,14 @@ impl AgentLoop {
             &event,
             ConnectionEvent::Session(message) if matches!(**message, ToMinion::MasterList(_))
         );
+        let is_pong = matches!(
+            &event,
+            ConnectionEvent::Session(message) if matches!(**message, ToMinion::Pong { .. })
+        );
+
+        if is_pong && let PrimarySession::Attached(primary) = &mut self.primary {
+            primary.vitals.handle_standby_pong(now);
+        }
 
         let action = match event {
             ConnectionEvent::Session(message) => match *message {
@@ -609,10 +618,9 @@ impl AgentLoop {
     /// Starts turning the idle standby session into the primary session. The takeover must be
     /// complete by `deadline`.
     fn begin_takeover(&mut self, reason: MoveReason, deadline: Duration, now: Duration) {
-        let timeouts = self.core.liveness_timeouts();
         let Standby::Open { connection, purpose, .. } = &mut self.standby else { return };
         *purpose = StandbyPurpose::Takeover { reason, by: deadline };
-        connection.vitals.handle_promoted(timeouts, now);
+        connection.vitals.handle_promoted(Duration::ZERO, now);
         connection.send(ToMaster::Role(SessionRole::Primary { moved: Some(reason) }));
     }
 
@@ -696,15 +704,20 @@ impl AgentLoop {
     }
 
     /// Makes the standby session the primary one immediately, after the primary session was lost.
+    /// `reconnect_window` is the time that the other masters need for the lost master's minions.
     ///
     /// Returns `false` if there is no usable standby session, or if the minion's master list is not
     /// proven to be the newest.
-    pub(super) fn promote(&mut self, reason: MoveReason, now: Duration) -> bool {
+    pub(super) fn promote(
+        &mut self,
+        reason: MoveReason,
+        reconnect_window: Duration,
+        now: Duration,
+    ) -> bool {
         if self.standby.ready().is_none() || !self.core.has_newest_master_list(now) {
             return false;
         }
 
-        let timeouts = self.core.liveness_timeouts();
         let Standby::Open { mut connection, purpose, .. } =
             std::mem::replace(&mut self.standby, Standby::none())
         else {
@@ -714,7 +727,7 @@ impl AgentLoop {
         // Tell the master about the new role. A session that is taking over has already done so,
         // and is subscribing to the fan-out.
         if matches!(purpose, StandbyPurpose::Standby { .. }) {
-            connection.vitals.handle_promoted(timeouts, now);
+            connection.vitals.handle_promoted(reconnect_window, now);
             if !connection.send(ToMaster::Role(SessionRole::Primary { moved: Some(reason) })) {
                 return false;
             }

@@ -19,6 +19,10 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// The longest pause that a master can ask for.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(600);
 
+/// The longest time for which a new row waits for a keepalive. It is a little more than the default
+/// interval of keepalives.
+const KEEPALIVE_WAIT_MAX: Duration = Duration::from_secs(6);
+
 /// The state of a minion that samples statistics.
 pub(super) struct Sampling {
     interval: Duration,
@@ -30,6 +34,9 @@ pub(super) struct Sampling {
     pub(super) newest: NewestRow,
     /// The end of the current pause in sending, if there is one.
     paused_until: Option<Duration>,
+    /// The time until which a new row waits for the master's next keepalive. The rows of a fleet
+    /// then arrive in batches, which cost a master much less than single ones.
+    held_until: Option<Duration>,
     /// The reason for which the master rejected the last report, which has then been logged.
     rejection: Option<String>,
 }
@@ -54,6 +61,7 @@ impl Sampling {
             backlog: Backlog::open(io.disk.clone(), config.data_dir.join(STATISTICS_DIR)),
             newest: NewestRow::awaiting_first(),
             paused_until: None,
+            held_until: None,
             rejection: None,
         })
     }
@@ -61,12 +69,12 @@ impl Sampling {
     /// Returns the next time at which a sample is due or a pause ends.
     pub(super) fn deadline(&self) -> Option<Duration> {
         let due = self.sampler.is_some().then(|| self.timing.due());
-        due.into_iter().chain(self.paused_until).min()
+        due.into_iter().chain(self.paused_until).chain(self.held_until).min()
     }
 
     /// Returns the call with the oldest rows that wait, if one may be sent now.
     pub(super) fn next_call(&mut self, io: &Io) -> Option<Call> {
-        if self.paused_until.is_some() {
+        if self.paused_until.is_some() || self.held_until.is_some() {
             return None;
         }
 
@@ -115,6 +123,11 @@ impl Sampling {
         }
     }
 
+    /// Releases the row that waits for a keepalive.
+    pub(super) fn handle_keepalive(&mut self) {
+        self.held_until = None;
+    }
+
     /// Queues the recent rows again after the session has ended.
     pub(super) fn handle_session_over(&mut self, now: Duration) {
         self.backlog.handle_session_over(now);
@@ -139,6 +152,7 @@ impl AgentCore {
     pub(super) fn poll_statistics(&mut self, now: Duration) {
         let Some(sampling) = &mut self.sampling else { return };
         sampling.paused_until.take_if(|until| now >= *until);
+        sampling.held_until.take_if(|until| now >= *until);
         if now < sampling.timing.due() {
             return;
         }
@@ -173,7 +187,11 @@ impl AgentCore {
         let row = Row { sampled_ms: started.wall_ms, schema: schema.id, values: arranged.values };
 
         if !self.config.states.is_masterless {
-            sampling.backlog.push(row.clone(), schema.clone(), Moment::of(self.io.clock.as_ref()));
+            let now = Moment::of(self.io.clock.as_ref());
+            sampling.backlog.push(row.clone(), schema.clone(), now);
+            if sampling.timing.is_routine() {
+                sampling.held_until.get_or_insert(now.monotonic + KEEPALIVE_WAIT_MAX);
+            }
         }
         sampling.newest.set(SampledRow { taken_at: started.monotonic, schema, row, problems });
     }

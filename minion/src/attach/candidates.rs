@@ -84,7 +84,7 @@ const DIALS_MAX: u32 = 16;
 
 /// The number of round-trip times remembered for each master. The shortest one measures the
 /// master's distance. Longer ones only show that it was busy.
-const ROUND_TRIPS_MAX: usize = 8;
+pub(super) const ROUND_TRIPS_MAX: usize = 8;
 
 /// The number of round-trip times needed to judge a master's distance. The first few are
 /// unreliable, because a master is busiest while its minions are connecting.

@@ -5,9 +5,9 @@ use super::{LivenessAction, LivenessTimeouts, Vitals};
 use std::time::Duration;
 
 const TIMEOUTS: LivenessTimeouts = LivenessTimeouts {
-    ping_interval: Duration::from_secs(3),
-    ping_delay: Duration::from_secs(3),
-    ping_timeout: Duration::from_secs(6),
+    ping_interval: Duration::from_secs(45),
+    ping_phase: Duration::from_secs(20),
+    ping_timeout: Duration::from_millis(3_500),
     keepalive_silence_max: Duration::from_secs(12),
     no_quorum: Duration::from_secs(7),
 };
@@ -36,14 +36,14 @@ fn receive_chunk(vitals: &mut Vitals, now: Duration) {
 }
 
 #[test]
-fn a_master_that_freezes_during_a_download_is_given_up_one_ping_timeout_after_its_last_chunk() {
+fn a_master_that_freezes_during_a_download_is_given_up_nine_seconds_after_its_last_chunk() {
     let (second, reason) = run_until_gone(|vitals, now| {
         if now.as_secs() <= 15 {
             receive_chunk(vitals, now);
         }
     });
 
-    assert_eq!(second, 15 + 6, "{reason}");
+    assert_eq!(second, 15 + 9, "{reason}");
 }
 
 #[test]
@@ -56,8 +56,8 @@ fn a_download_does_not_hide_a_dead_fan_out_for_ever() {
 
 #[test]
 fn a_download_from_another_master_extends_the_wait_for_a_pong_by_a_bounded_time() {
-    assert_eq!(run_until_gone(|_, _| {}).0, 3 + 6);
-    assert_eq!(run_until_gone(Vitals::handle_congestion).0, 3 + 6 + 20);
+    assert_eq!(run_until_gone(|_, _| {}).0, 9);
+    assert_eq!(run_until_gone(Vitals::handle_congestion).0, 9 + 20);
 }
 
 #[test]
@@ -78,8 +78,23 @@ fn a_pong_that_waited_behind_a_download_measures_no_round_trip() {
     vitals.handle_congestion(Duration::from_secs(4));
     assert_eq!(vitals.handle_pong(1, true, Duration::from_secs(5)), None);
 
-    assert_eq!(vitals.poll(Duration::from_secs(6)), LivenessAction::Ping(2));
-    assert_eq!(vitals.handle_pong(2, true, Duration::from_secs(7)), Some(Duration::from_secs(1)));
+    assert_eq!(vitals.poll(Duration::from_secs(9)), LivenessAction::Ping(2));
+    assert_eq!(vitals.handle_pong(2, true, Duration::from_secs(10)), Some(Duration::from_secs(1)));
+}
+
+#[test]
+fn a_job_that_waits_behind_a_halting_download_does_not_end_the_session() {
+    let (second, reason) = run_until_gone(|vitals, now| {
+        vitals.handle_fanout_activity(now);
+        if now.as_secs() <= 30 && now.as_secs() % 3 == 0 {
+            receive_chunk(vitals, now);
+        }
+        if now.as_secs() == 5 {
+            vitals.handle_job_overdue(now);
+        }
+    });
+
+    assert_eq!(second, 30 + 4, "{reason}");
 }
 
 #[test]

@@ -11,9 +11,9 @@ use saltern_wire::{ClusterId, LogicalTime, MasterId, MinionId};
 use std::collections::BTreeMap;
 
 const TIMEOUTS: LivenessTimeouts = LivenessTimeouts {
-    ping_interval: Duration::from_secs(2),
-    ping_delay: Duration::from_secs(2),
-    ping_timeout: Duration::from_secs(6),
+    ping_interval: Duration::from_secs(45),
+    ping_phase: Duration::from_secs(20),
+    ping_timeout: Duration::from_millis(3_500),
     keepalive_silence_max: Duration::from_secs(12),
     no_quorum: Duration::from_secs(7),
 };
@@ -43,6 +43,9 @@ fn keepalive(next_ms: u64, quorum: bool) -> Keepalive {
         reconnect_window_ms: 0,
         next_ms,
         unrestricted: Default::default(),
+        is_overloaded: false,
+        are_standbys_full: false,
+        overdue: Vec::new(),
         level: saltern_wire::feature_level::LEVEL,
     }
 }
@@ -342,15 +345,13 @@ fn a_pong_to_an_earlier_ping_does_not_refute_a_report_that_the_master_is_down() 
 }
 
 #[test]
-fn a_silent_master_is_left_sooner_if_a_standby_is_ready() {
-    for (has_standby, gone_after) in [(false, 8_000), (true, 6_000)] {
-        let mut vitals = vitals();
-        vitals.set_has_standby(has_standby);
-        let tenths = (0..200).map(|tenths| Duration::from_millis(tenths * 100));
-        let gone =
-            tenths.into_iter().find(|now| matches!(vitals.poll(*now), LivenessAction::Gone(_)));
-        assert_eq!(gone, Some(Duration::from_millis(gone_after)), "{has_standby}");
-    }
+fn a_silent_master_is_left_sooner_if_the_standby_master_answers() {
+    let standby_answers = |vitals: &mut Vitals, now| vitals.handle_standby_pong(now);
+    let link_fails = Script { keepalives_until: 80, pongs_until: 80 };
+    assert_eq!(link_fails.gone_at(standby_answers), Some(86.8));
+
+    let slow = Script { pongs_until: 60, ..HEALTHY };
+    assert_eq!(slow.gone_at(standby_answers), slow.gone_at(|_, _| {}), "keepalives arrive");
 }
 
 #[test]
@@ -463,57 +464,117 @@ fn a_master_that_answers_pings_and_gives_nothing_else_is_left() {
     assert_eq!(gone_at(vitals()), None, "a pending key needs no subscription");
 }
 
-#[test]
-fn a_silent_session_is_noticed() {
-    let mut vitals = vitals();
-    assert_eq!(vitals.poll(seconds(1)), LivenessAction::Fine);
-    assert_eq!(vitals.poll(seconds(2)), LivenessAction::Ping(1));
+/// A master as its minion sees it, in steps of a tenth of a second.
+#[derive(Clone, Copy)]
+struct Script {
+    /// The second after which no more keepalives arrive. Until then, one comes every five seconds.
+    keepalives_until: u64,
+    /// The second after which pings get no answer.
+    pongs_until: u64,
+}
 
-    vitals.handle_pong(1, true, seconds(3));
-    assert_eq!(vitals.poll(seconds(4)), LivenessAction::Ping(2));
+const HEALTHY: Script = Script { keepalives_until: u64::MAX, pongs_until: u64::MAX };
 
-    let mut now = seconds(4);
-    loop {
-        now = vitals.deadline().max(now);
-        match vitals.poll(now) {
-            LivenessAction::Gone(_) => break,
-            LivenessAction::Fine | LivenessAction::Ping(_) | LivenessAction::NoQuorum(_) => {
-                assert!(now < seconds(20))
+impl Script {
+    /// Plays five minutes, and calls `each_step` before each poll. Returns the seconds in which the
+    /// minion pings, and the time at which the master counts as gone, in seconds.
+    fn play(self, each_step: impl Fn(&mut Vitals, Duration)) -> (Vec<u64>, Option<f64>) {
+        let mut vitals = vitals();
+        vitals.handle_subscribed(seconds(0));
+
+        let mut pings = Vec::new();
+        for now in (0..3_000).map(|tenths| Duration::from_millis(tenths * 100)) {
+            if now.as_millis() % 5_000 == 0 && now <= seconds(self.keepalives_until) {
+                vitals.handle_keepalive(&keepalive(5_000, true), now);
             }
+            each_step(&mut vitals, now);
+
+            match vitals.poll(now) {
+                LivenessAction::Ping(sequence) => {
+                    pings.push(now.as_secs());
+                    if now <= seconds(self.pongs_until) {
+                        vitals.handle_pong(sequence, true, now);
+                    }
+                }
+                LivenessAction::Gone(_) => return (pings, Some(now.as_secs_f64())),
+                LivenessAction::Fine | LivenessAction::NoQuorum(_) => {}
+            }
+            vitals.poll_stable(now);
+            assert!(vitals.deadline() > now, "the loop would spin at {now:?}");
         }
-        vitals.poll_stable(now);
+        (pings, None)
     }
 
-    assert_eq!(now, seconds(10), "six seconds after the first ping without an answer");
+    fn gone_at(self, each_step: impl Fn(&mut Vitals, Duration)) -> Option<f64> {
+        self.play(each_step).1
+    }
 }
 
 #[test]
-fn other_messages_count_as_signs_of_life() {
-    let mut vitals = vitals();
-    for at in 1..60 {
-        assert!(
-            !matches!(vitals.poll(seconds(at)), LivenessAction::Gone(_)),
-            "the master counted as gone at {at} s although messages arrived"
-        );
-        vitals.handle_session_message(seconds(at));
-    }
+fn an_idle_minion_pings_with_a_keepalive_and_within_its_interval() {
+    let (pings, gone_at) = HEALTHY.play(|_, _| {});
 
-    let gone = (60..90).find(|at| matches!(vitals.poll(seconds(*at)), LivenessAction::Gone(_)));
-    assert_eq!(gone, Some(65), "six seconds after the last message");
+    assert_eq!(pings, [2, 8, 28, 70, 110, 150, 190, 230, 270]);
+    assert_eq!(gone_at, None);
 }
 
 #[test]
-fn a_slow_link_is_not_a_dead_one() {
-    let mut vitals = vitals();
-    for at in 1..60 {
-        match vitals.poll(seconds(at)) {
-            LivenessAction::Gone(reason) => panic!("{reason} at {at}"),
-            LivenessAction::Ping(sequence) if sequence > 2 => {
-                vitals.handle_pong(sequence - 2, true, seconds(at));
-            }
-            LivenessAction::Ping(_) | LivenessAction::Fine | LivenessAction::NoQuorum(_) => {}
+fn a_link_that_fails_just_after_a_keepalive_is_noticed_within_nine_seconds() {
+    let (pings, gone_at) = Script { keepalives_until: 80, pongs_until: 80 }.play(|_, _| {});
+
+    assert_eq!((pings.last(), gone_at), (Some(&85), Some(89.0)));
+}
+
+#[test]
+fn a_master_that_sends_keepalives_has_a_minute_for_a_pong() {
+    let slow = Script { pongs_until: 60, ..HEALTHY };
+
+    assert_eq!(slow.gone_at(|_, _| {}), Some(70.0 + 60.0));
+    assert_eq!(slow.gone_at(Vitals::handle_session_message), None, "its session is busy");
+}
+
+#[test]
+fn keepalives_do_not_excuse_a_session_that_is_silent_while_a_job_waits() {
+    let name_minion = |vitals: &mut Vitals, now| {
+        if now == seconds(73) {
+            vitals.handle_job_overdue(now);
+        }
+    };
+
+    assert_eq!(Script { pongs_until: 70, ..HEALTHY }.gone_at(name_minion), Some(76.5));
+    assert_eq!(HEALTHY.gone_at(name_minion), None);
+}
+
+#[test]
+fn a_keepalive_refutes_a_report_that_its_master_is_down() {
+    let report = |vitals: &mut Vitals, now| {
+        if now == seconds(74) {
+            vitals.handle_reported_down(seconds(2), now);
+        }
+    };
+
+    assert_eq!(Script { keepalives_until: 70, pongs_until: 70 }.gone_at(report), Some(76.0));
+    assert_eq!(Script { pongs_until: 70, ..HEALTHY }.gone_at(report), Some(74.0 + 60.0));
+}
+
+#[test]
+fn a_standby_session_is_silent_between_its_pings_and_is_checked_when_it_is_promoted() {
+    let mut vitals = Vitals::of_standby(TIMEOUTS, seconds(0));
+    vitals.handle_key_status(false, seconds(0));
+    let mut pings = Vec::new();
+    for at in 0..130 {
+        if let LivenessAction::Ping(sequence) = vitals.poll(seconds(at)) {
+            vitals.handle_pong(sequence, true, seconds(at));
+            pings.push(at);
         }
     }
+    assert_eq!(pings, [2, 8, 28, 73, 118]);
+
+    let crowd = seconds(2);
+    vitals.handle_promoted(crowd, seconds(130));
+    assert_eq!(vitals.poll(seconds(130)), LivenessAction::Ping(6));
+    assert_eq!(vitals.poll(seconds(135)), LivenessAction::Fine);
+    assert!(matches!(vitals.poll(seconds(136)), LivenessAction::Gone(_)));
 }
 
 #[test]
@@ -550,87 +611,6 @@ fn a_silent_fanout_is_noticed_after_three_of_its_intervals() {
         });
         assert_eq!(gone, Some(seconds(gone_after)), "{next_ms}");
     }
-}
-
-#[test]
-fn a_busy_minion_pings_now_and_then() {
-    let mut vitals = vitals();
-    vitals.set_has_standby(true);
-
-    let mut pings = Vec::new();
-    for at in 1..=60 {
-        vitals.handle_session_message(seconds(at));
-        if let LivenessAction::Ping(sequence) = vitals.poll(seconds(at)) {
-            vitals.handle_pong(sequence, true, seconds(at));
-            pings.push(at);
-        }
-    }
-
-    assert_eq!(
-        pings,
-        [2, 10, 18, 26, 34, 42, 50, 58],
-        "after the first ping, only rare ones measure the round trip"
-    );
-    assert_eq!(
-        vitals.poll(seconds(62)),
-        LivenessAction::Ping(9),
-        "one interval after the last message"
-    );
-}
-
-/// Simulates 30 s of a session with a keepalive every `keepalive_seconds`, and returns the seconds
-/// in which the minion sends a ping.
-fn seconds_with_pings(timeouts: LivenessTimeouts, keepalive_seconds: u64) -> Vec<u64> {
-    let mut vitals = Vitals::new(timeouts, seconds(0));
-    vitals.handle_subscribed(seconds(0));
-
-    let has_quorum = true;
-    let next_keepalive_ms = 5_000;
-    let mut pings = Vec::new();
-    for tenths in 0..=300 {
-        let now = Duration::from_millis(tenths * 100);
-        if tenths % (keepalive_seconds * 10) == 0 {
-            vitals.handle_keepalive(&keepalive(next_keepalive_ms, has_quorum), now);
-        }
-        if let LivenessAction::Ping(sequence) = vitals.poll(now) {
-            vitals.handle_pong(sequence, has_quorum, now);
-            pings.push(now.as_secs());
-        }
-    }
-
-    pings
-}
-
-#[test]
-fn the_largest_jitter_adds_no_ping_between_two_keepalives() {
-    let ping_delay = Duration::from_millis(2_250);
-    let timeouts = LivenessTimeouts { ping_interval: seconds(3), ping_delay, ..TIMEOUTS };
-
-    assert_eq!(seconds_with_pings(timeouts, 5), [2, 7, 12, 17, 22, 27]);
-}
-
-#[test]
-fn keepalives_postpone_pings_by_a_bounded_time() {
-    let pings = |keepalive_seconds: u64, ping_interval: Duration| {
-        let timeouts = LivenessTimeouts { ping_interval, ping_delay: ping_interval, ..TIMEOUTS };
-        seconds_with_pings(timeouts, keepalive_seconds)
-    };
-
-    assert_eq!(
-        pings(5, seconds(2))[..8],
-        [2, 4, 7, 9, 12, 14, 17, 19],
-        "two seconds after each sign of life"
-    );
-    assert_eq!(
-        pings(1, seconds(2))[..5],
-        [2, 6, 10, 14, 18],
-        "frequent keepalives do not replace pings on the session"
-    );
-    assert_eq!(
-        pings(1, seconds(10)),
-        [10, 25],
-        "pings stay below the master's idle timeout of 20 s"
-    );
 }
 
 #[test]

@@ -1,6 +1,22 @@
 //! Tracks the signs of life of one attached master, and decides when the master counts as gone.
 //! This module does no I/O.
 //!
+//! An idle minion hardly speaks, because every message costs its master far more than the broadcast
+//! of a keepalive does (ADR 152). It relies on keepalives, and pings at once only if it has a
+//! reason for doubt:
+//!
+//! ```text
+//!   reason                                            the master is gone unless …
+//!   nothing has arrived since a keepalive was due     anything arrives within the ping timeout
+//!   … and the standby master has answered a ping      anything arrives within a third of that
+//!   other masters report the master as down           a pong or keepalive arrives within a second
+//!   a keepalive says that a job waits for the minion  the session carries something in time
+//! ```
+//!
+//! A routine ping keeps each session open through NAT and proxies, and measures the round trip. Its
+//! answer may take a minute while keepalives arrive, so a master that is only slow keeps its
+//! minions.
+//!
 //! A long message on a slow link delays pongs and keepalives, both on its own connection and on
 //! every other connection that shares the link. While such a message is making progress, the link
 //! counts as *congested*, and the minion waits a little longer for signs of life.
@@ -9,6 +25,7 @@
 //! not make a session time out (ADR 56).
 
 use super::STABLE_SESSION_AGE;
+use super::candidates::ROUND_TRIPS_MAX;
 use saltern_wire::fanout::Keepalive;
 use std::time::Duration;
 
@@ -42,27 +59,24 @@ const OWN_LATENESS_MAX: Duration = Duration::from_millis(1_500);
 /// it is too short, minions merely switch masters and lose nothing.
 const SUSPECT_PONG_TIMEOUT: Duration = Duration::from_millis(1_000);
 
-/// The fraction (numerator, denominator) to which the ping timeout is reduced while a standby
-/// session is ready. Wrongly giving up on the master costs nothing then.
-const TIMEOUT_FRACTION_WITH_STANDBY: (u32, u32) = (2, 3);
+/// The share (numerator, denominator) of the ping timeout that a silent master has left once the
+/// standby master has answered. That answer shows that this host and its network are not the cause.
+const OUTPACED_SHARE: (u32, u32) = (1, 3);
 
-/// The factor by which the ping interval of a standby session is longer than normal. The session is
-/// checked again when it is needed.
-const STANDBY_PING_FACTOR: u32 = 5;
+/// The interval of keepalives that is assumed until one has arrived. It is the masters' default.
+const KEEPALIVE_INTERVAL_DEFAULT: Duration = Duration::from_secs(5);
 
-/// The factor by which the ping interval may grow while other messages from the master show that it
-/// is alive.
-const BUSY_PING_FACTOR: u32 = 4;
+/// The time by which a keepalive may be late before the minion pings.
+const KEEPALIVE_SLACK: Duration = Duration::from_millis(500);
 
-/// The longest time to which the interval between pings is stretched. A master drops a session that
-/// is silent for 20 s.
-const STRETCHED_PING_INTERVAL_MAX: Duration = Duration::from_secs(15);
+/// The time for which a ping may go unanswered in a session that is silent, while nothing else
+/// speaks against its master. The kernel closes a broken connection sooner, unless a proxy hides
+/// it.
+const SLOW_PONG_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The maximum number of ping intervals between two pings while keepalives arrive.
-///
-/// A keepalive shows that the master is alive, so it postpones the next ping. Pings are still
-/// needed, because keepalives are broadcast on a different connection than the session.
-const KEEPALIVE_PING_FACTOR: u32 = 2;
+/// The times before a session's first ping and between its first two. The choice of a master needs
+/// three round trips, and should not wait minutes for them.
+const FIRST_PING_INTERVALS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(6)];
 
 /// The time that a message must take to arrive for the link to count as congested.
 const SLOW_MESSAGE: Duration = Duration::from_millis(100);
@@ -75,17 +89,12 @@ const CONGESTION_GRACE_MAX: Duration = Duration::from_secs(20);
 /// The intervals and timeouts by which a minion judges whether its master is alive.
 #[derive(Debug, Clone, Copy)]
 pub struct LivenessTimeouts {
-    /// The normal time between two pings.
+    /// The time between two routine pings.
     pub ping_interval: Duration,
-    /// The time from the start of a session, or from a sign of life, until the next ping. It is
-    /// `ping_interval` minus this minion's random jitter, because all minions of a master receive
-    /// its keepalives at the same moment.
-    ///
-    /// A primary session has no jitter in `ping_interval`. With the defaults, a second ping would
-    /// otherwise fit between two keepalives. Pings are a master's largest cost for an idle minion.
-    pub ping_delay: Duration,
-    /// The time after which the master counts as gone if a ping is unanswered and nothing else has
-    /// arrived on the session.
+    /// A random part of `ping_interval`, which precedes every eighth ping. Minions that have
+    /// attached together would otherwise keep pinging together.
+    pub ping_phase: Duration,
+    /// The time for which a silent master may leave a ping unanswered.
     pub ping_timeout: Duration,
     /// The longest time without a broadcast before the master counts as gone. The limit is lower if
     /// three of the master's announced keepalive intervals are shorter.
@@ -108,14 +117,41 @@ pub enum LivenessAction {
     NoQuorum(Duration),
 }
 
-impl LivenessTimeouts {
-    /// Returns the timeouts for a standby session, which is pinged less often. Such a session gets
-    /// no keepalives, so all of its intervals have the jitter.
-    pub fn for_standby(self) -> Self {
-        let stretched = (self.ping_delay * STANDBY_PING_FACTOR).min(STRETCHED_PING_INTERVAL_MAX);
-        let interval = stretched.max(self.ping_delay);
-        Self { ping_interval: interval, ping_delay: interval, ..self }
+/// The reason why a master has to answer a ping by a deadline of its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Doubt {
+    /// Other masters report the master as down.
+    ReportedDown,
+    /// The master is silent, and the standby master is not.
+    Outpaced,
+    /// The session has been on standby, so its master may have failed unnoticed.
+    Promoted,
+    /// The master waits in vain for this minion to accept a job, so the session may be broken.
+    JobOverdue,
+}
+
+impl Doubt {
+    /// Returns the reason for leaving a master that has not dispelled this doubt.
+    fn reason(self) -> &'static str {
+        match self {
+            Self::ReportedDown => "the master was reported as down and did not respond to a ping",
+            Self::Outpaced => "the master has not responded, but the standby master has",
+            Self::Promoted => "the standby master did not respond to a ping",
+            Self::JobOverdue => "the master has a job for this minion, but the session is silent",
+        }
     }
+}
+
+/// A ping that the master has to answer by a deadline.
+#[derive(Debug, Clone, Copy)]
+struct RequiredPong {
+    /// The lowest sequence number that counts as an answer.
+    sequence: u64,
+    due: Duration,
+    /// The time that is left after anything else has arrived on the session, such as a download
+    /// that holds the pong up.
+    grace: Duration,
+    doubt: Doubt,
 }
 
 /// The tracker of one attached master's signs of life: pongs, keepalives and its quorum. It decides
@@ -129,17 +165,24 @@ pub struct Vitals {
     sequence: u64,
     /// The time at which the latest ping was sent.
     pinged_at: Duration,
-    /// The lowest ping sequence number that the master must answer, and the deadline for that. Set
-    /// when the master has been reported as down, or has just become the primary master.
-    required_pong: Option<(u64, Duration)>,
+    required_pong: Option<RequiredPong>,
     /// The period over which this master's minions spread their reconnects if it fails, from its
     /// last keepalive.
     reconnect_window: Duration,
-    /// Whether a standby session is ready, which shortens the ping timeout.
-    has_standby: bool,
+    /// Whether the last keepalive said that the master is overloaded.
+    is_overloaded: bool,
+    /// Whether the last keepalive said that no other master has room for a standby session.
+    are_standbys_full: bool,
+    /// Whether the minion has been subscribed to the master's broadcasts in this session.
+    is_subscribed: bool,
+    /// The time of the last sign of life, on the session or on the fan-out.
+    heard_at: Duration,
+    /// The master's interval of keepalives, or `None` on a standby session, which gets none.
+    keepalive_interval: Option<Duration>,
     /// The time since which the minion has been waiting for a pong without any other message on the
     /// session. `None` if no ping is outstanding.
     waiting_since: Option<Duration>,
+    /// The time of the next routine ping.
     next_ping: Duration,
     /// The deadline for the next keepalive, and the timeout from which it was computed. `None` if
     /// no keepalives are expected.
@@ -157,7 +200,7 @@ pub struct Vitals {
 }
 
 impl Vitals {
-    /// Starts tracking a session that was opened at `now`.
+    /// Starts tracking a primary session that was opened at `now`.
     pub fn new(timeouts: LivenessTimeouts, now: Duration) -> Self {
         Self {
             timeouts,
@@ -165,10 +208,14 @@ impl Vitals {
             sequence: 0,
             pinged_at: Duration::ZERO,
             required_pong: None,
-            has_standby: false,
             reconnect_window: Duration::ZERO,
+            is_overloaded: false,
+            are_standbys_full: false,
+            is_subscribed: false,
+            heard_at: now,
+            keepalive_interval: Some(KEEPALIVE_INTERVAL_DEFAULT),
             waiting_since: None,
-            next_ping: now + timeouts.ping_delay,
+            next_ping: now + FIRST_PING_INTERVALS[0].min(timeouts.ping_interval),
             keepalive_due: None,
             no_quorum_since: None,
             setup_deadline: Some((
@@ -181,6 +228,11 @@ impl Vitals {
         }
     }
 
+    /// Starts tracking a standby session that was opened at `now`. Its silence is normal.
+    pub fn of_standby(timeouts: LivenessTimeouts, now: Duration) -> Self {
+        Self { keepalive_interval: None, ..Self::new(timeouts, now) }
+    }
+
     /// Returns the time at which the session was opened.
     pub fn attached_at(&self) -> Duration {
         self.attached_at
@@ -188,15 +240,12 @@ impl Vitals {
 
     /// Records that a message has arrived on the session. This shows that the master is alive, even
     /// if its pong is still far back in a long queue.
-    ///
-    /// If a standby session is ready, this also postpones the next ping, because a busy session
-    /// needs pings only to measure the round trip. Without a standby session, the minion pings at
-    /// its usual rate, because it then takes longer to give up on a silent master.
     pub fn handle_session_message(&mut self, now: Duration) {
+        self.heard_at = self.heard_at.max(now);
         self.receiving_since = None;
         self.waiting_since = self.waiting_since.map(|_| now);
-        if self.has_standby {
-            self.postpone_ping(self.timeouts.ping_delay * BUSY_PING_FACTOR, now);
+        if let Some(required) = &mut self.required_pong {
+            required.due = required.due.max(now + required.grace);
         }
     }
 
@@ -212,6 +261,8 @@ impl Vitals {
     /// Records a broadcast job, or a part of one, as a sign of life. This restarts the keepalive
     /// timeout, because the next keepalive may be queued behind the job.
     pub fn handle_fanout_activity(&mut self, now: Duration) {
+        self.heard_at = now;
+        self.required_pong.take_if(|required| required.doubt == Doubt::Outpaced);
         self.keepalive_due = self.keepalive_due.map(|(_, timeout)| (now + timeout, timeout));
     }
 
@@ -228,20 +279,56 @@ impl Vitals {
             .map_or(due, |congested| (congested + timeout).clamp(due, due + CONGESTION_GRACE_MAX))
     }
 
-    /// Returns the deadline for a pong that the minion has been waiting for since the time `since`.
-    fn pong_due(&self, since: Duration) -> Duration {
-        self.with_grace(since + self.ping_timeout(), self.ping_timeout())
+    /// Returns the time from which the master counts as silent, because a keepalive is late and
+    /// nothing else has arrived. Returns `None` for a standby session.
+    fn silent_from(&self) -> Option<Duration> {
+        let quiet_max = self.keepalive_interval? + KEEPALIVE_SLACK;
+        Some(self.heard_at + quiet_max.min(self.timeouts.ping_interval))
     }
 
-    /// Postpones the next ping to `ping_delay` after `now`, but to no later than `gap_max` after
-    /// the previous ping.
+    /// Returns the deadline for a pong that the minion has been waiting for since the time `since`.
+    fn pong_due(&self, since: Duration) -> Duration {
+        // A master that is busy admitting minions has no keepalives with which to reassure them.
+        let least = if self.is_subscribed { Duration::ZERO } else { SUBSCRIBE_WITHIN };
+        let timeout = self.timeouts.ping_timeout.max(least);
+        let if_slow = since + SLOW_PONG_TIMEOUT.max(timeout);
+        let if_silent = self.silent_from().map(|silent_from| silent_from.max(since) + timeout);
+        self.with_grace(if_silent.unwrap_or(if_slow).min(if_slow), timeout)
+    }
+
+    /// Returns the time of the next ping: the routine one, or one to a master that has gone silent.
+    fn ping_due(&self) -> Duration {
+        let silent_from = self.silent_from().filter(|_| self.waiting_since.is_none());
+        silent_from.map_or(self.next_ping, |silent_from| silent_from.min(self.next_ping))
+    }
+
+    /// Returns whether the next ping goes out at a random time. A ping in a batch measures the
+    /// batch too, so one in each series of remembered round trips stays out of them.
+    fn is_next_ping_solitary(&self) -> bool {
+        self.sequence % ROUND_TRIPS_MAX as u64 == 2
+    }
+
+    /// Returns the time from the latest ping to the next routine one.
+    fn next_ping_interval(&self) -> Duration {
+        let interval = match self.sequence {
+            0 | 1 => FIRST_PING_INTERVALS[1],
+            _ if self.is_next_ping_solitary() => {
+                FIRST_PING_INTERVALS[1].max(self.timeouts.ping_phase)
+            }
+            _ => self.timeouts.ping_interval,
+        };
+        interval.min(self.timeouts.ping_interval)
+    }
+
+    /// Sends the next routine ping now if it is due before the keepalive that follows in
+    /// `interval`.
     ///
-    /// Does not postpone the first ping, which measures the round trip, or a ping to a master that
-    /// was reported as down.
-    fn postpone_ping(&mut self, gap_max: Duration, now: Duration) {
-        if self.required_pong.is_none() && self.sequence > 0 {
-            let latest = self.pinged_at + gap_max.min(STRETCHED_PING_INTERVAL_MAX);
-            self.next_ping = self.next_ping.max((now + self.timeouts.ping_delay).min(latest));
+    /// All minions of a master get its keepalive at once, so their pings arrive in batches. A batch
+    /// costs a master a fraction of what it costs to wake for each ping.
+    pub fn align_ping(&mut self, interval: Duration, now: Duration) {
+        let is_due = self.next_ping <= now + interval && now >= self.pinged_at + interval;
+        if is_due && !self.is_next_ping_solitary() {
+            self.next_ping = self.next_ping.min(now);
         }
     }
 
@@ -251,18 +338,18 @@ impl Vitals {
     /// congestion.
     pub fn handle_pong(&mut self, sequence: u64, quorum: bool, now: Duration) -> Option<Duration> {
         self.handle_quorum(quorum, now);
+        self.handle_session_message(now);
 
         // Sequence 0 is an unsolicited pong. It only reports the quorum and shows that the master
         // is alive.
         if sequence == 0 {
-            self.handle_session_message(now);
             return None;
         }
 
         // A pong for an older ping restarts the timeout, because later pings may still be in
         // transit on a slow link.
         self.waiting_since = (sequence < self.sequence).then_some(now);
-        self.required_pong = self.required_pong.filter(|(required, _)| sequence < *required);
+        self.required_pong.take_if(|required| sequence >= required.sequence);
         let was_delayed = self.congested_at.is_some_and(|congested| congested >= self.pinged_at);
         (sequence == self.sequence && !was_delayed).then(|| now.saturating_sub(self.pinged_at))
     }
@@ -272,27 +359,76 @@ impl Vitals {
     /// The master counts as gone if it has not answered within `slot`, the delay assigned to this
     /// minion's switch. It always gets at least [`SUSPECT_PONG_TIMEOUT`].
     pub fn handle_reported_down(&mut self, slot: Duration, now: Duration) {
-        if self.required_pong.is_none() {
-            self.required_pong = Some((self.sequence + 1, now + slot.max(SUSPECT_PONG_TIMEOUT)));
+        self.require_pong(Doubt::ReportedDown, now + slot.max(SUSPECT_PONG_TIMEOUT), now);
+    }
+
+    /// Records that the master waits for this minion to accept a job. The next poll then pings it,
+    /// and keepalives do not count as an answer.
+    pub fn handle_job_overdue(&mut self, now: Duration) {
+        self.require_pong(Doubt::JobOverdue, now + self.timeouts.ping_timeout, now);
+    }
+
+    /// Returns whether a keepalive is late, and nothing else has arrived.
+    pub fn is_silent(&self, now: Duration) -> bool {
+        self.silent_from().is_some_and(|silent_from| now >= silent_from)
+    }
+
+    /// Makes the next poll ping the master.
+    pub fn ping_now(&mut self, now: Duration) {
+        self.next_ping = now;
+    }
+
+    /// Records that the standby master has answered a ping. If this master is silent, and has not
+    /// announced an overload, it has little time left.
+    pub fn handle_standby_pong(&mut self, now: Duration) {
+        let timeout = self.timeouts.ping_timeout;
+        let is_waiting = self.waiting_since.is_some() && self.required_pong.is_none();
+        if is_waiting && self.is_silent(now) && self.is_subscribed && !self.is_overloaded {
+            self.required_pong = Some(RequiredPong {
+                sequence: self.sequence,
+                due: now + timeout * OUTPACED_SHARE.0 / OUTPACED_SHARE.1,
+                grace: timeout,
+                doubt: Doubt::Outpaced,
+            });
+        }
+    }
+
+    /// Records that this standby session has become the primary session.
+    ///
+    /// The session was pinged only rarely, so the master must now answer a ping in time. It gets
+    /// the extra time `crowd`, in which it admits the other minions that switch with this one. The
+    /// subscription to its fan-out must also succeed in time.
+    pub fn handle_promoted(&mut self, crowd: Duration, now: Duration) {
+        self.heard_at = now + crowd;
+        self.keepalive_interval = Some(KEEPALIVE_INTERVAL_DEFAULT);
+        self.setup_deadline = Some((
+            now + crowd + SUBSCRIBE_WITHIN,
+            "timed out subscribing to the master's job broadcasts",
+        ));
+        self.require_pong(Doubt::Promoted, now + crowd + self.timeouts.ping_timeout, now);
+    }
+
+    /// Makes the next poll ping the master, which has to answer by `due`. Does nothing if an answer
+    /// is already required by then.
+    fn require_pong(&mut self, doubt: Doubt, due: Duration, now: Duration) {
+        if self.required_pong.is_none_or(|required| due < required.due) {
+            let is_reported = doubt == Doubt::ReportedDown;
+            let grace = if is_reported { SUSPECT_PONG_TIMEOUT } else { self.timeouts.ping_timeout };
+            self.required_pong =
+                Some(RequiredPong { sequence: self.sequence + 1, due, grace, doubt });
             self.next_ping = now;
         }
     }
 
-    /// Sets whether a standby session is ready. If so, the minion gives up on a silent master
-    /// sooner.
-    pub fn set_has_standby(&mut self, has_standby: bool) {
-        self.has_standby = has_standby;
+    /// Returns whether the master's last keepalive said that it is overloaded.
+    pub fn is_overloaded(&self) -> bool {
+        self.is_overloaded
     }
 
-    /// Records that this standby session has become the primary session, with new `timeouts`.
-    ///
-    /// The session was pinged only rarely, so the master must now answer a ping promptly. The
-    /// subscription to its fan-out must also succeed in time.
-    pub fn handle_promoted(&mut self, timeouts: LivenessTimeouts, now: Duration) {
-        self.timeouts = timeouts;
-        self.setup_deadline =
-            Some((now + SUBSCRIBE_WITHIN, "timed out subscribing to the master's job broadcasts"));
-        self.handle_reported_down(timeouts.ping_delay, now);
+    /// Returns whether the master's last keepalive said that no other master has room for a standby
+    /// session.
+    pub fn are_standbys_full(&self) -> bool {
+        self.are_standbys_full
     }
 
     /// Returns the period over which this master's minions spread their reconnects if it is lost.
@@ -305,15 +441,6 @@ impl Vitals {
     /// `true` if it has not reported yet.
     pub fn has_quorum(&self) -> bool {
         self.no_quorum_since.is_none()
-    }
-
-    fn ping_timeout(&self) -> Duration {
-        let timeout = self.timeouts.ping_timeout;
-        if self.has_standby {
-            timeout * TIMEOUT_FRACTION_WITH_STANDBY.0 / TIMEOUT_FRACTION_WITH_STANDBY.1
-        } else {
-            timeout
-        }
     }
 
     /// Records that the master has reported whether the minion's key is `accepted`. If it is, and
@@ -329,23 +456,36 @@ impl Vitals {
     /// Records that the subscription to the fan-out is open, so keepalives are expected from now
     /// on.
     pub fn handle_subscribed(&mut self, now: Duration) {
+        self.is_subscribed = true;
+        self.heard_at = now;
         self.setup_deadline = None;
         self.keepalive_due =
             Some((now + self.timeouts.keepalive_silence_max, self.timeouts.keepalive_silence_max));
     }
 
-    /// Records an authenticated keepalive. Restarts the keepalive timeout, postpones the next ping,
-    /// and stores the master's reconnect window and quorum.
+    /// Records an authenticated keepalive. Restarts the keepalive timeout, and stores what the
+    /// keepalive says about the master.
     pub fn handle_keepalive(&mut self, keepalive: &Keepalive, now: Duration) {
+        let interval = Duration::from_millis(keepalive.next_ms);
+        self.heard_at = now;
+        self.keepalive_interval = Some(interval);
+        self.align_ping(interval, now);
+
+        // A master that can send but not receive has no quorum.
+        if keepalive.quorum {
+            self.required_pong.take_if(|required| required.doubt != Doubt::JobOverdue);
+        }
+
         // Allow three intervals, but at least a second, because a busy master's timer may be that
         // late.
-        let timeout =
-            Duration::from_millis(keepalive.next_ms.saturating_mul(3)).max(Duration::from_secs(1));
+        let timeout = interval.saturating_mul(3).max(Duration::from_secs(1));
         let timeout = timeout.min(self.timeouts.keepalive_silence_max);
         self.keepalive_due = Some((now + timeout, timeout));
+
         self.reconnect_window =
             Duration::from_millis(keepalive.reconnect_window_ms).min(RECONNECT_WINDOW_MAX);
-        self.postpone_ping(self.timeouts.ping_interval * KEEPALIVE_PING_FACTOR, now);
+        self.is_overloaded = keepalive.is_overloaded;
+        self.are_standbys_full = keepalive.are_standbys_full;
         self.handle_quorum(keepalive.quorum, now);
     }
 
@@ -377,17 +517,13 @@ impl Vitals {
         {
             return LivenessAction::Gone(format!(
                 "the master has not responded for {} ms",
-                now.saturating_sub(since).as_millis()
+                now.saturating_sub(since.min(self.heard_at)).as_millis()
             ));
         }
-
-        // A master that was reported as down must answer a ping by an earlier deadline.
-        if let Some((_, due)) = self.required_pong
-            && now >= self.with_grace(due, SUSPECT_PONG_TIMEOUT)
+        if let Some(required) = self.required_pong
+            && now >= self.with_grace(required.due, required.grace)
         {
-            return LivenessAction::Gone(
-                "the master was reported as down and did not respond to a ping".to_owned(),
-            );
+            return LivenessAction::Gone(required.doubt.reason().to_owned());
         }
         if let Some((due, timeout)) = self.keepalive_due
             && now >= self.with_grace(due, timeout)
@@ -400,16 +536,16 @@ impl Vitals {
 
         // The session must be set up in time. `reason` describes the step that is overdue.
         if let Some((due, reason)) = self.setup_deadline
-            && now >= self.with_grace(due, self.ping_timeout())
+            && now >= self.with_grace(due, self.timeouts.ping_timeout)
         {
             return LivenessAction::Gone(reason.to_owned());
         }
 
-        if now >= self.next_ping {
-            self.next_ping = now + self.timeouts.ping_interval;
+        if now >= self.ping_due() {
             self.waiting_since = self.waiting_since.or(Some(now));
             self.sequence += 1;
             self.pinged_at = now;
+            self.next_ping = now + self.next_ping_interval();
             return LivenessAction::Ping(self.sequence);
         }
 
@@ -433,16 +569,19 @@ impl Vitals {
             return;
         }
 
+        self.heard_at += late;
         self.waiting_since = self.waiting_since.map(|since| since + late);
         self.keepalive_due = self.keepalive_due.map(|(due, timeout)| (due + late, timeout));
         self.setup_deadline = self.setup_deadline.map(|(due, reason)| (due + late, reason));
-        self.required_pong = self.required_pong.map(|(required, due)| (required, due + late));
+        if let Some(required) = &mut self.required_pong {
+            required.due += late;
+        }
     }
 
     /// Returns the earliest time at which a ping must be sent or a sign of life is overdue. Right
     /// after a poll, this time is in the future.
     fn next_liveness_deadline(&self) -> Duration {
-        let mut due = self.next_ping;
+        let mut due = self.ping_due();
         if let Some(since) = self.waiting_since {
             due = due.min(self.pong_due(since));
         }
@@ -450,10 +589,10 @@ impl Vitals {
             due = due.min(self.with_grace(keepalive_due, timeout));
         }
         if let Some((setup_due, _)) = self.setup_deadline {
-            due = due.min(self.with_grace(setup_due, self.ping_timeout()));
+            due = due.min(self.with_grace(setup_due, self.timeouts.ping_timeout));
         }
-        if let Some((_, pong_due)) = self.required_pong {
-            due = due.min(self.with_grace(pong_due, SUSPECT_PONG_TIMEOUT));
+        if let Some(required) = self.required_pong {
+            due = due.min(self.with_grace(required.due, required.grace));
         }
 
         due

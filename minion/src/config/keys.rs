@@ -123,13 +123,15 @@ saltern_config_loader::keys! {
             #[key(Integer, default = "5000")]
             dial_timeout_ms: u64,
 
-            /// The time between two pings to the master, in milliseconds, from 10 to 10000.
-            #[key(Integer, default = "3000")]
+            /// The time between two routine pings in each session, in milliseconds, from 10 to
+            /// 120000. It must be shorter than the idle timeout of any proxy on the way. A master
+            /// disconnects a minion that is silent for 20 seconds longer.
+            #[key(Integer, default = "45000")]
             ping_interval_ms: u64,
 
-            /// How long the minion waits for the answer to a ping before it considers the master
-            /// offline, in milliseconds.
-            #[key(Integer, default = "6000")]
+            /// How long the minion waits for the answer to a ping before it considers a silent
+            /// master offline, in milliseconds. A master is silent once its keepalive is late.
+            #[key(Integer, default = "3500")]
             ping_timeout_ms: u64,
 
             /// The longest time that the minion waits for a master's next keepalive, in

@@ -90,9 +90,9 @@ pub struct Config {
     /// delay is random, between half of this and all of it, to spread out minions that attach
     /// together.
     pub standby_delay_max: Duration,
-    /// The time between two pings to the master.
+    /// The time between two routine pings in each session.
     pub ping_interval: Duration,
-    /// The time to wait for the reply to a ping before the master is considered offline.
+    /// The time for which a silent master may leave a ping unanswered.
     pub ping_timeout: Duration,
     /// The longest silence on a master's fan-out (its PUB socket) before the master is considered
     /// offline.
@@ -237,8 +237,8 @@ impl Config {
             zone: String::new(),
             standby: true,
             standby_delay_max: Duration::from_secs(10),
-            ping_interval: Duration::from_secs(3),
-            ping_timeout: Duration::from_secs(6),
+            ping_interval: Duration::from_secs(45),
+            ping_timeout: Duration::from_millis(3_500),
             keepalive_silence_max: Duration::from_secs(12),
             dial_timeout: Duration::from_secs(5),
             tcp_congestion: Congestion::default(),

@@ -23,7 +23,8 @@ pub(crate) struct Timing {
     interval_ms: u64,
     /// A hash of the minion's id.
     host_hash: u64,
-    has_sampled: bool,
+    /// The number of samples that have begun.
+    samples: u64,
     /// The monotonic time of the next sample.
     due: Duration,
 }
@@ -34,7 +35,7 @@ impl Timing {
         Self {
             interval_ms: cast::millis(interval).max(SPACING_MS_MIN),
             host_hash: host_hash(id),
-            has_sampled: false,
+            samples: 0,
             due: Duration::ZERO,
         }
     }
@@ -46,7 +47,8 @@ impl Timing {
 
     /// Records that a sample begins `now`, and schedules the next one.
     pub(crate) fn handle_sample(&mut self, now: Moment) {
-        if !std::mem::replace(&mut self.has_sampled, true) {
+        self.samples += 1;
+        if self.samples == 1 {
             self.due = now.monotonic + SECOND_SAMPLE_DELAY;
             return;
         }
@@ -58,6 +60,12 @@ impl Timing {
         let wait_ms =
             (offset_ms + self.interval_ms - earliest_ms % self.interval_ms) % self.interval_ms;
         self.due = now.monotonic + Duration::from_millis(SPACING_MS_MIN + wait_ms);
+    }
+
+    /// Returns whether the latest sample came after the first two, which a new host's graphs wait
+    /// for.
+    pub(crate) fn is_routine(&self) -> bool {
+        self.samples > 2
     }
 
     /// Returns the time for which this host holds its rows back after it has lost a session.

@@ -46,9 +46,11 @@ Suggests: gnupg2, xz, zip
 %install
 mkdir -p %{buildroot}
 cp -a %{staged}/*/* %{buildroot}
+%ifarch x86_64
 # Only Debian's PAM has this syntax and this file.
 sed -i 's/^@include common-account$/account  include     password-auth/' \
     %{buildroot}/etc/pam.d/saltern
+%endif
 
 # The scripts are those of the Debian packages, with the argument that dpkg would pass. rpm passes
 # the number of versions that remain installed. It has no purge, so it never deletes data.
@@ -81,9 +83,12 @@ set -- remove
 set -- remove
 %include %{scripts}/saltern-minion.postrm
 
+# Only the minion is built for other architectures.
+%ifarch x86_64
 %files -f %{staged}/saltern.files
 
 %files master -f %{staged}/saltern-master.files
+%endif
 
 %files minion -f %{staged}/saltern-minion.files
 

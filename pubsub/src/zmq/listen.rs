@@ -118,6 +118,7 @@ impl SessionProxy {
         let mut speaks_http = false;
         if let PeerSocket::Tcp(tcp) = &socket {
             proxy::set_socket_options(tcp, &self.limits.congestion).map_err(failed)?;
+            proxy::probe_while_idle(tcp).map_err(failed)?;
             proxy::limit_unsent(tcp).map_err(failed)?;
             speaks_http = self.http.is_some() && begins_like_http(tcp).await;
         }

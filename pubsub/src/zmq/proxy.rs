@@ -179,20 +179,27 @@ pub(super) fn close_port(listener: &std::net::TcpListener) {
 }
 
 /// Sets the socket options of a connection: the congestion control algorithm, `TCP_NODELAY`, and
-/// the keepalive and timeout with which the kernel detects a dead or unreachable peer.
+/// the timeout with which the kernel detects a dead or unreachable peer.
 pub(super) fn set_socket_options(
     stream: &TcpStream,
     congestion: &Congestion,
 ) -> std::io::Result<()> {
     congestion.select(stream);
-    let keepalive = TcpKeepalive::new()
-        .with_time(Duration::from_secs(15))
-        .with_interval(Duration::from_secs(5))
-        .with_retries(3);
     let socket = SockRef::from(stream);
     socket.set_tcp_nodelay(true)?;
-    socket.set_tcp_keepalive(&keepalive)?;
     socket.set_tcp_user_timeout(Some(Duration::from_millis(UNACKNOWLEDGED_MS_MAX)))
+}
+
+/// Makes the kernel probe a connection that a master has accepted, whenever it is idle. That finds
+/// a dead host without waking the master, and keeps the connection in the table of a NAT.
+///
+/// The kernel gives up [`UNACKNOWLEDGED_MS_MAX`] after the last answer, however few probes it has
+/// sent. So they follow each other closely, and a lost one does not end the connection.
+pub(super) fn probe_while_idle(stream: &TcpStream) -> std::io::Result<()> {
+    let keepalive = TcpKeepalive::new()
+        .with_time(Duration::from_millis(UNACKNOWLEDGED_MS_MAX / 2))
+        .with_interval(Duration::from_secs(2));
+    SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }
 
 /// Limits the bytes that wait unsent in the kernel for a session's connection. Bytes in flight are

@@ -75,6 +75,7 @@ async fn admit(
 ) -> Result<AdmittedSubscriber, DisconnectReason> {
     if let PeerSocket::Tcp(tcp) = peer_socket {
         proxy::set_socket_options(tcp, &hub.limits.congestion)
+            .and_then(|()| proxy::probe_while_idle(tcp))
             .map_err(|error| DisconnectReason::Failed(error.into()))?;
     }
     let read_ahead = peer_socket.greet("PUB", "SUB").await?;

@@ -53,6 +53,9 @@ fn keepalive(sequence: u64) -> Broadcast {
         reconnect_window_ms: 1000,
         next_ms: 5000,
         unrestricted: Default::default(),
+        is_overloaded: false,
+        are_standbys_full: false,
+        overdue: Vec::new(),
         level: saltern_wire::feature_level::LEVEL,
     })
 }

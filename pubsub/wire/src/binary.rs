@@ -4,8 +4,8 @@
 //! and serve them like any other file. Each binary is one environment of that tree, whose name is
 //! the binary's SHA-256 and whose revision has the single file [`FILE_NAME`].
 //!
-//! A job of [`UPGRADE`] has the SHA-256 as its argument, and names the binary's revision. That
-//! keeps the binary on the masters while the job is open (ADR 92).
+//! A job of [`UPGRADE`] has a [`BinaryChoice`] as its argument, and names the revisions of those
+//! binaries. That keeps them on the masters while the job is open (ADR 92).
 
 use crate::Value;
 use crate::files::Environment;
@@ -13,6 +13,7 @@ use crate::function::Invocation;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
 use std::{fmt, io};
 
 /// The execution function that makes a minion switch to an uploaded binary.
@@ -21,8 +22,8 @@ pub const UPGRADE: &str = "agent.upgrade";
 /// The name of the only file in the revision of a binary.
 pub const FILE_NAME: &str = "saltern-minion";
 
-/// The number of binaries that the masters keep. A further upload removes the oldest. The limit is
-/// low because every master and every backup holds all of them.
+/// The number of binaries that the masters keep for each architecture. A further upload removes the
+/// oldest. The limit is low because every master and every backup holds all of them.
 pub const BINARIES_KEPT: usize = 8;
 
 /// The maximum size of a binary, in bytes. It leaves room for a build with debug information.
@@ -37,7 +38,9 @@ pub const ELF_HEADER_BYTES: usize = 64;
 pub struct BinaryId(Environment);
 
 /// A processor architecture for which a minion binary can be uploaded.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 pub enum Architecture {
     /// 64-bit x86.
     #[serde(rename = "x86_64")]
@@ -45,6 +48,17 @@ pub enum Architecture {
     /// 64-bit Arm.
     #[serde(rename = "aarch64")]
     Aarch64,
+}
+
+/// The binaries of one upgrade. As an argument, this is a SHA-256, or a mapping from architectures
+/// to SHA-256s.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(untagged)]
+pub enum BinaryChoice {
+    /// One binary for all hosts.
+    One(BinaryId),
+    /// A binary for each of several architectures.
+    ByArchitecture(BTreeMap<Architecture, BinaryId>),
 }
 
 /// The reason why a text does not name a minion binary, or a file cannot be one.
@@ -56,6 +70,9 @@ pub enum BinaryError {
          binaries list` shows them"
     )]
     Id(String),
+    /// The text is not the name of an architecture.
+    #[error("unknown architecture {0:?}; use x86_64 or aarch64")]
+    Architecture(String),
     /// The file does not begin like a 64-bit ELF executable.
     #[error(
         "the file is not a 64-bit Linux executable; use the program saltern-minion itself, not a \
@@ -95,23 +112,6 @@ impl BinaryId {
         }
     }
 
-    /// Returns the binary that `call` makes a minion switch to, or `None` for any function but
-    /// [`UPGRADE`].
-    ///
-    /// Fails if the argument is missing or is not a SHA-256.
-    pub fn needed_by(call: &Invocation) -> Result<Option<Self>, BinaryError> {
-        if call.function != UPGRADE {
-            return Ok(None);
-        }
-        match call.arguments.first().or_else(|| call.keywords.get("sha256")) {
-            Some(Value::String(text)) => text.parse().map(Some),
-            other => {
-                let text = other.map(Value::to_string).unwrap_or_default();
-                Err(BinaryError::Id(text.chars().take(80).collect()))
-            }
-        }
-    }
-
     /// Returns the 64 hexadecimal digits.
     pub fn as_str(&self) -> &str {
         self.0.as_str()
@@ -125,6 +125,60 @@ impl BinaryId {
     /// Returns the name of the environment that holds this binary.
     pub fn environment(&self) -> &Environment {
         &self.0
+    }
+}
+
+impl BinaryChoice {
+    /// Returns the binaries that `call` makes minions switch to, or `None` for any function but
+    /// [`UPGRADE`].
+    ///
+    /// Fails like [`Self::parse`].
+    pub fn needed_by(call: &Invocation) -> Result<Option<Self>, BinaryError> {
+        if call.function != UPGRADE {
+            return Ok(None);
+        }
+        Self::parse(call.arguments.first().or_else(|| call.keywords.get("sha256"))).map(Some)
+    }
+
+    /// Parses the `argument` of an upgrade.
+    ///
+    /// Fails if it is missing or empty, or has an invalid SHA-256 or an unknown architecture.
+    pub fn parse(argument: Option<&Value>) -> Result<Self, BinaryError> {
+        let id_in = |value: Option<&Value>| match value {
+            Some(Value::String(text)) => text.parse(),
+            other => {
+                let text = other.map(Value::to_string).unwrap_or_default();
+                Err(BinaryError::Id(text.chars().take(80).collect()))
+            }
+        };
+        let Some(mapping) = argument.and_then(Value::as_object).filter(|all| !all.is_empty())
+        else {
+            return id_in(argument).map(Self::One);
+        };
+
+        let mut binaries = BTreeMap::new();
+        for (name, value) in mapping {
+            binaries.insert(name.parse()?, id_in(Some(value))?);
+        }
+        Ok(Self::ByArchitecture(binaries))
+    }
+
+    /// Returns every binary, with the architecture that it is named for.
+    pub fn binaries(&self) -> Vec<(Option<Architecture>, &BinaryId)> {
+        match self {
+            Self::One(id) => vec![(None, id)],
+            Self::ByArchitecture(binaries) => {
+                binaries.iter().map(|(architecture, id)| (Some(*architecture), id)).collect()
+            }
+        }
+    }
+
+    /// Returns the binary for the architecture with this `name`, or `None` if there is none.
+    pub fn for_host(&self, name: &str) -> Option<&BinaryId> {
+        match self {
+            Self::One(id) => Some(id),
+            Self::ByArchitecture(binaries) => binaries.get(&name.parse().ok()?),
+        }
     }
 }
 
@@ -160,6 +214,9 @@ impl fmt::Display for BinaryId {
 }
 
 impl Architecture {
+    /// Every architecture.
+    pub const ALL: [Self; 2] = [Self::X86_64, Self::Aarch64];
+
     /// Reads the architecture of an executable from its first [`ELF_HEADER_BYTES`] bytes.
     ///
     /// Fails unless they describe a little-endian 64-bit executable for a supported processor.
@@ -192,6 +249,15 @@ impl Architecture {
             Self::X86_64 => "x86_64",
             Self::Aarch64 => "aarch64",
         }
+    }
+}
+
+impl std::str::FromStr for Architecture {
+    type Err = BinaryError;
+
+    fn from_str(name: &str) -> Result<Self, BinaryError> {
+        let known = Self::ALL.into_iter().find(|architecture| architecture.as_str() == name);
+        known.ok_or_else(|| BinaryError::Architecture(name.chars().take(80).collect()))
     }
 }
 
@@ -229,14 +295,28 @@ mod tests {
     #[test]
     fn only_an_upgrade_needs_a_binary() {
         let needed_by = |function: &str, words: &[String]| {
-            BinaryId::needed_by(&Invocation::from_words(function, words).unwrap())
+            BinaryChoice::needed_by(&Invocation::from_words(function, words).unwrap())
         };
-        let id: BinaryId = ABC.parse().unwrap();
+        let id = BinaryChoice::One(ABC.parse().unwrap());
 
         assert_eq!(needed_by(UPGRADE, &[ABC.into()]), Ok(Some(id.clone())));
         assert_eq!(needed_by(UPGRADE, &[format!("sha256={ABC}")]), Ok(Some(id)));
         assert_eq!(needed_by(UPGRADE, &[]), Err(BinaryError::Id(String::new())));
         assert_eq!(needed_by("test.echo", &[ABC.into()]), Ok(None));
+    }
+
+    #[test]
+    fn a_host_gets_the_binary_that_is_named_for_its_architecture() {
+        let parse = |json: Value| BinaryChoice::parse(Some(&json));
+
+        let for_arm = parse(serde_json::json!({"aarch64": ABC})).unwrap();
+        assert_eq!(for_arm.for_host("aarch64").map(BinaryId::as_str), Some(ABC));
+        assert_eq!(for_arm.for_host("x86_64"), None);
+        assert_eq!(for_arm.for_host("riscv64"), None);
+
+        let unknown = parse(serde_json::json!({"arm64": ABC}));
+        assert_eq!(unknown, Err(BinaryError::Architecture("arm64".into())));
+        assert_eq!(parse(serde_json::json!({})), Err(BinaryError::Id("{}".into())));
     }
 
     #[test]

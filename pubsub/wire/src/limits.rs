@@ -219,6 +219,10 @@ pub const ACTOR_NAME_BYTES_MAX: usize = "local:".len() + USER_NAME_BYTES_MAX;
 /// milliseconds.
 pub const HANDSHAKE_TIMEOUT_MS: u64 = 5_000;
 
+/// The longest time between two pings that a minion may choose, in milliseconds. It bounds the time
+/// for which a minion that hangs appears to be connected.
+pub const PING_INTERVAL_MS_MAX: u64 = 120_000;
+
 /// The maximum number of masters in a master list. Three or five of them are voters, and the rest
 /// are learners at additional sites.
 pub const MASTERS_MAX: usize = 32;

@@ -170,6 +170,10 @@ pub struct Attach {
     /// The newest feature level that the minion's build supports. It limits which messages the
     /// master may send.
     pub level: u32,
+    /// The longest time between two of the minion's pings, in milliseconds. The master allows for
+    /// at most [`crate::limits::PING_INTERVAL_MS_MAX`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ping_interval_ms: Option<u64>,
     /// The status of the running minion process.
     #[serde(default, skip_serializing_if = "AgentReport::is_empty")]
     pub agent: AgentReport,
@@ -571,6 +575,7 @@ mod tests {
             role,
             level: u32::MAX,
             agent: longest_report(),
+            ping_interval_ms: Some(u64::MAX),
             token_proof: Some(proof),
         };
 

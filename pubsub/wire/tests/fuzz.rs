@@ -91,6 +91,9 @@ fn keepalive() -> Keepalive {
         reconnect_window_ms: 1_000,
         next_ms: 5_000,
         unrestricted: Default::default(),
+        is_overloaded: false,
+        are_standbys_full: false,
+        overdue: Vec::new(),
         level: LEVEL,
     }
 }
@@ -225,6 +228,7 @@ fn fuzz_to_master() {
             role,
             level: LEVEL,
             agent: Default::default(),
+            ping_interval_ms: None,
             token_proof: None,
         }
     };

@@ -71,7 +71,5 @@ pub fn source_of(architecture: Architecture, commit: ObjectId) -> Source {
 /// binary.
 pub fn architecture_of(sources: &[Source]) -> Option<Architecture> {
     let [source] = sources else { return None };
-    [Architecture::X86_64, Architecture::Aarch64]
-        .into_iter()
-        .find(|known| known.as_str() == source.name)
+    Architecture::ALL.into_iter().find(|known| known.as_str() == source.name)
 }

@@ -14,8 +14,8 @@
 //!   module `staging` promotes it (ADR 129).
 //! - A token may add an environment only while it has added fewer than are still free. The last
 //!   environments are reserved for admins (ADR 50).
-//! - Only admins add or remove a minion binary, and only the newest [`BINARIES_KEPT`] are kept
-//!   (ADR 92).
+//! - Only admins add or remove a minion binary, and only each architecture's newest
+//!   [`BINARIES_KEPT`] are kept (ADR 92).
 
 use super::{ApplyError, Transaction, freeze, names, open_work, staging};
 use crate::command::{CommandError, Effect, Reply};
@@ -580,17 +580,22 @@ fn check_binary(advance: &Advance) -> Result<(), CommandError> {
     Err(FilesRefusal::BinaryPushed.into())
 }
 
-/// Removes the minion binaries that are not among the newest [`BINARIES_KEPT`]. An open job keeps
-/// its binary usable nevertheless.
+/// Removes the minion binaries that are not among the newest [`BINARIES_KEPT`] of their
+/// architecture. An open job keeps its binary usable nevertheless.
 fn remove_oldest_binaries(tx: &mut Transaction<'_>) {
     let rows = tx.index.environments.values();
     let mut binaries: Vec<_> =
         rows.filter(|row| row.tree == TreeKind::Binaries && !row.removed).cloned().collect();
     binaries.sort_by_key(|row| row.current().map(|current| current.version));
 
-    let excess = binaries.len().saturating_sub(BINARIES_KEPT);
-    for row in binaries.into_iter().take(excess) {
-        store_and_announce(tx, EnvironmentRow { removed: true, ..row });
+    let mut counts = BTreeMap::new();
+    for row in binaries.into_iter().rev() {
+        let architecture = row.current().and_then(|current| architecture_of(&current.sources));
+        let count = counts.entry(architecture).or_insert(0);
+        *count += 1;
+        if *count > BINARIES_KEPT {
+            store_and_announce(tx, EnvironmentRow { removed: true, ..row });
+        }
     }
 }
 

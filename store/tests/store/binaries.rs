@@ -137,3 +137,19 @@ fn a_further_upload_removes_the_oldest_binary_but_an_open_job_can_still_fetch_it
         assert!(!replica.tables.is_usable(TREE, commit(1)));
     }
 }
+
+#[test]
+fn binaries_for_one_architecture_never_displace_one_for_another() {
+    for storage in TestStorage::both() {
+        let mut replica = bootstrapped(&storage);
+        let sources = vec![saltern_model::binary::source_of(Architecture::Aarch64, commit(1))];
+        replica.run(command(&replica, Advance { sources, ..upload_of(1) })).unwrap();
+
+        for number in 2..20 {
+            upload(&mut replica, number);
+        }
+
+        assert_eq!(replica.tables.binaries().len(), BINARIES_KEPT + 1);
+        assert!(replica.tables.binary(&id(1)).is_some());
+    }
+}

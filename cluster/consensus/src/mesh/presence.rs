@@ -69,6 +69,12 @@ pub struct AttachCapacity {
     pub rate: u32,
     /// The number of minions that the master could accept at once.
     pub burst: u32,
+    /// Whether the master makes minions wait to attach.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_queue: bool,
+    /// Whether the master refuses new standby sessions for lack of room.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_full: bool,
 }
 
 /// The receiver's response to a [`PresenceUpdate`].

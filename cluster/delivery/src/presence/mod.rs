@@ -56,8 +56,8 @@ const DEBOUNCE: Duration = Duration::from_millis(100);
 pub const UPDATE_IDLE: Duration = Duration::from_secs(2);
 
 /// The number of periodic updates after which a master sends its peers the full list of its
-/// connected minions, which is about once a minute. Full lists repair errors that deltas cannot.
-const FULL_SYNC_EVERY: u32 = 30;
+/// connected minions, which is every ten minutes. Full lists repair errors that deltas cannot.
+const FULL_SYNC_EVERY: u32 = 300;
 
 /// The timeout for sending a presence update to another master and receiving its response.
 pub const SEND_WITHIN: Duration = Duration::from_secs(2);
@@ -205,7 +205,7 @@ impl Presence {
     }
 
     /// Returns the total rate and burst at which the other responsive masters can accept more
-    /// minions.
+    /// minions. They have a queue if any of them has, and are full if all of them are.
     pub fn attach_capacity_of_peers(&self) -> AttachCapacity {
         let now = self.now();
         self.inner.table.lock().attach_capacity_of_peers(now)
@@ -264,6 +264,12 @@ impl Presence {
     pub fn agents_elsewhere(&self, minion: &MinionId) -> Vec<AgentReport> {
         let now = self.now();
         self.inner.table.lock().agents_elsewhere(minion, now)
+    }
+
+    /// Returns the ordinals of this master's minions that another master has reported too since the
+    /// last call. Each is moving, or has been cloned.
+    pub fn take_duplicates(&self) -> RoaringBitmap {
+        self.inner.table.lock().take_duplicates()
     }
 
     /// Returns whether `minion` is also attached to a responsive master with a lower id. A stock

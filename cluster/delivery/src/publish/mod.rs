@@ -20,10 +20,12 @@
 //! This module does not track the outcome of an offer. Acceptances are in the replicated state.
 
 pub mod ledger;
+mod overdue;
 
 use crate::sessions::session::closing_messages;
 use crate::sessions::{Sessions, SharedPublisher};
 use ledger::{DueOffer, Ledger, OfferRound, Route, route};
+use overdue::OverdueMinions;
 use roaring::RoaringBitmap;
 use saltern_consensus::period;
 use saltern_consensus::raft::subscribers::LAG_MAX;
@@ -69,6 +71,14 @@ const OFFER_AGAIN_MS_MIN: u64 = 200;
 /// quorum, it checks every [`period::IDLE`].
 const QUORUM_EVERY: Duration = Duration::from_millis(100);
 
+/// The lateness of a sweep that shows that the whole process was stalled. The other masters may
+/// have reported this one as down meanwhile, and a keepalive holds back the minions that have not
+/// left.
+const STALL_MIN: Duration = Duration::from_millis(500);
+
+/// The least time between the last keepalive and one that is sent early.
+const KEEPALIVE_GAP_MIN: Duration = Duration::from_secs(1);
+
 /// The maximum lifetime of the key that encrypts the broadcasts to minions.
 const REKEY_EVERY: Duration = Duration::from_secs(3600);
 
@@ -110,6 +120,13 @@ struct PublishTask {
     newest_job: Option<JobId>,
     /// The sequence number of the last keepalive that was broadcast.
     sequence: u64,
+    /// The monotonic time of the last keepalive.
+    keepalive_at: Duration,
+    /// The monotonic time of the last periodic sweep.
+    swept_at: Duration,
+    /// The monotonic time until which a further stall causes no keepalive.
+    stall_announced_until: Duration,
+    overdue: OverdueMinions,
     /// The minions that the last keepalive named as not frozen in any way.
     announced: Unrestricted,
     /// Whether this master had a quorum at the last check.
@@ -127,6 +144,7 @@ impl PublishTask {
         sessions: Sessions,
     ) -> Self {
         let quorum = replica.quorum().fresh;
+        let now = io.clock.monotonic();
         Self {
             replica,
             clock: io.clock,
@@ -137,6 +155,10 @@ impl PublishTask {
             registered: RoaringBitmap::new(),
             newest_job: None,
             sequence: 0,
+            keepalive_at: Duration::ZERO,
+            swept_at: now,
+            stall_announced_until: Duration::ZERO,
+            overdue: OverdueMinions::default(),
             announced: Unrestricted::default(),
             has_quorum: quorum,
             rekey_due: false,
@@ -184,7 +206,12 @@ impl PublishTask {
                     quorum_check.set(period::next(&*self.clock, interval));
                 }
                 () = &mut sweep => {
+                    let has_stalled = self.poll_stall();
                     self.sweep();
+                    self.sessions.recheck_duplicates();
+                    if self.needs_early_keepalive(has_stalled) {
+                        keepalive.set(tokio::time::sleep(self.keepalive()));
+                    }
                     sweep.set(period::next(&*self.clock, SWEEP_EVERY));
                 }
                 () = &mut rekey => {
@@ -528,6 +555,8 @@ impl PublishTask {
         self.offer_to_newcomers(&attached);
         let round = self.round();
         for due in self.ledger.poll_overdue(&attached, &round) {
+            // A minion without the fan-out notices by itself that its keepalives have stopped.
+            self.overdue.add(&due.minions - self.sessions.roster().without_fanout());
             tracing::debug!(jid = %due.jid, minions = due.minions.len(), "resending a job to minions that have not accepted it yet");
             self.offer(&due);
         }
@@ -592,13 +621,39 @@ impl PublishTask {
     /// Publishes a keepalive to all attached minions, and returns the time until the next one is
     /// due.
     fn keepalive(&mut self) -> Duration {
-        if let Some(keepalive) = self.current_keepalive(self.sequence + 1) {
+        self.keepalive_at = self.clock.monotonic();
+        if let Some(mut keepalive) = self.current_keepalive(self.sequence + 1) {
+            // An overloaded master may have their acceptances, and not have read them yet.
+            if !keepalive.is_overloaded {
+                keepalive.overdue = self.overdue.take(self.keepalive_at);
+            }
+
             self.sequence = keepalive.sequence;
             self.announced = keepalive.unrestricted;
             self.publish(&Broadcast::Keepalive(keepalive.clone()));
             self.send_keepalive(keepalive, &self.sessions.roster().without_fanout());
         }
         self.keepalive_interval()
+    }
+
+    /// Returns whether the sweep that is due has come so late that the process must have stalled. A
+    /// master that keeps stalling reports that once in each interval of keepalives.
+    fn poll_stall(&mut self) -> bool {
+        let now = self.clock.monotonic();
+        let swept_at = std::mem::replace(&mut self.swept_at, now);
+        let has_stalled =
+            now >= swept_at + SWEEP_EVERY + STALL_MIN && now >= self.stall_announced_until;
+        if has_stalled {
+            self.stall_announced_until = now + self.keepalive_interval();
+        }
+        has_stalled
+    }
+
+    /// Returns whether the next keepalive should not wait for its time, because this process
+    /// `has_stalled` or some minions should check their sessions.
+    fn needs_early_keepalive(&self, has_stalled: bool) -> bool {
+        let is_allowed = self.clock.monotonic() >= self.keepalive_at + KEEPALIVE_GAP_MIN;
+        is_allowed && (has_stalled || (self.overdue.is_urgent() && !self.sessions.is_overloaded()))
     }
 
     fn keepalive_interval(&self) -> Duration {
@@ -626,6 +681,9 @@ impl PublishTask {
             next_ms: cast::millis(self.keepalive_interval()),
             level: tables.level(),
             unrestricted: self.unrestricted(),
+            is_overloaded: self.sessions.is_overloaded(),
+            are_standbys_full: self.sessions.are_standbys_full(),
+            overdue: Vec::new(),
         })
     }
 

@@ -145,8 +145,12 @@ const CONFIRM_WITHIN: Duration = Duration::from_secs(2);
 const CONFIRM_WITHOUT_CONTACT_WITHIN: Duration = Duration::from_secs(1);
 
 /// The time in milliseconds after which a minion may retry a standby session (a spare connection
-/// for failover) that this master had no capacity for.
-const STANDBY_RETRY_AFTER_MS: u64 = 60_000;
+/// for failover) that this master had no capacity for. Each attempt costs a handshake.
+const STANDBY_RETRY_AFTER_MS: u64 = 600_000;
+
+/// The time in milliseconds after which a minion may retry a standby session that was ended to make
+/// room. The shortage after a failover passes, and the minion's own master tells it until when.
+const SHED_RETRY_AFTER_MS: u64 = 60_000;
 
 /// The message with which a minion's standby session (a spare connection for failover) is rejected
 /// for lack of capacity.
@@ -215,7 +219,7 @@ pub struct SessionsState {
     pub(crate) roster: Roster,
     pub(crate) rejections: Arc<RejectionLog>,
     pub(crate) limits: Mutex<AttachLimits>,
-    queue: Arc<AttachQueue>,
+    queue: AttachQueue,
     /// The permits that limit concurrent proposals of grains.
     pub(crate) facts: Semaphore,
     /// The workers that compile and match the targets sent by minions, outside the sessions'
@@ -301,17 +305,12 @@ impl Sessions {
         let (admitted_sender, admitted_receiver) = mpsc::channel(ADMITTED_QUEUE_MAX);
         let (confirmations, confirmation_requests) = mpsc::channel(HANDSHAKES_MAX);
 
-        // Start the background tasks: quorum confirmation, control of the connection rate, proofs
-        // of the newest master list, and flow control for returns.
+        // Start the background tasks: quorum confirmation, proofs of the newest master list, and
+        // flow control for returns.
         tasks.spawn(run_confirmations(Arc::clone(&replica), confirmation_requests, cancel.clone()));
 
         let limits = Mutex::new(AttachLimits::new(io.clock.monotonic()));
-        let queue = Arc::new(AttachQueue::open(&io, &credentials, Arc::clone(&rejections)));
-        tasks.spawn(Arc::clone(&queue).run_rate_control(
-            Arc::clone(&replica),
-            presence.clone(),
-            cancel.clone(),
-        ));
+        let queue = AttachQueue::open(&io, &credentials, Arc::clone(&rejections));
 
         let (prover, proving) = freshness::Prover::new(Arc::clone(&replica));
         let stopping = cancel.clone();
@@ -363,6 +362,7 @@ impl Sessions {
 
         let admitted = Arc::new(Mutex::new(Some(admitted_receiver)));
         let sessions = Self { shared: Arc::clone(&shared), address: listener.address(), admitted };
+        tasks.spawn(queue::run_rate_control(Arc::clone(&shared), cancel.clone()));
         tasks.spawn(accept_connections(shared, listener, tasks.clone(), cancel));
         sessions
     }
@@ -404,6 +404,29 @@ impl Sessions {
         let longest =
             Duration::from_millis(self.shared.replica.tables().settings().reconnect_window_ms_max);
         pace::reconnect_window(self.shared.roster.counts().accepted, capacity, longest)
+    }
+
+    /// Returns whether this master's sessions are served late, for lack of processor time.
+    pub fn is_overloaded(&self) -> bool {
+        self.shared.queue.is_overloaded()
+    }
+
+    /// Returns whether minions wait to attach, at this master or at another.
+    pub fn are_minions_waiting(&self) -> bool {
+        self.shared.queue.has_queue() || self.shared.presence.attach_capacity_of_peers().has_queue
+    }
+
+    /// Returns whether there are other masters, and none of them has room for a standby session.
+    pub fn are_standbys_full(&self) -> bool {
+        self.shared.presence.attach_capacity_of_peers().is_full
+    }
+
+    /// Makes the sessions of minions that are also attached to another master look for a clone.
+    pub fn recheck_duplicates(&self) {
+        for (_, send_queue) in self.shared.roster.targeted(&self.shared.presence.take_duplicates())
+        {
+            send_queue.recheck().notify_one();
+        }
     }
 
     /// Returns the current rate and statistics of the queue of minions that wait to attach.
@@ -539,7 +562,7 @@ impl SessionsState {
     /// neither a reconnecting minion nor unaccepted ones can crowd out the accepted minions.
     ///
     /// Fails with the reason for the minion if its key attaches too often, if a standby session is
-    /// not allowed or does not fit, or if too many unaccepted minions are attached.
+    /// not allowed, or if too many unaccepted minions are attached.
     fn admit(
         &self,
         served: &ServedSession,
@@ -558,8 +581,7 @@ impl SessionsState {
         );
 
         // A standby session is a spare that a minion of another master keeps here for failover. It
-        // needs an accepted key and spare capacity.
-        let counts = self.roster.counts();
+        // needs an accepted key.
         if attach.role.is_standby() {
             if !accepted {
                 return Err(
@@ -567,10 +589,11 @@ impl SessionsState {
                      accepted; check the key with `saltern key list`",
                 );
             }
-            return standby::fits(counts, self.capacity).then_some(()).ok_or(NO_STANDBY);
+            return Ok(());
         }
 
         // Minions whose key is not accepted share a limited number of sessions.
+        let counts = self.roster.counts();
         let unaccepted =
             counts.attached.saturating_sub(counts.accepted).saturating_sub(counts.standby);
         if !accepted && unaccepted >= STRANGER_SESSIONS_MAX {
@@ -582,12 +605,18 @@ impl SessionsState {
         Ok(())
     }
 
+    /// Returns whether this master admits another standby session (a minion's spare connection for
+    /// failover).
+    fn has_room_for_standby(&self) -> bool {
+        standby::fits(self.roster.counts(), self.capacity)
+    }
+
     /// Ends excess standby sessions (minions' spare connections for failover) to free capacity for
     /// primary sessions. Standbys whose primary master is `spared` are ended last, because they are
     /// about to be needed.
     pub(crate) fn shed_standbys(&self, spared: Option<MasterId>) {
         let excess = standby::excess(self.roster.counts(), self.capacity);
-        self.roster.dismiss_standbys(excess, spared, STANDBY_RETRY_AFTER_MS);
+        self.roster.dismiss_standbys(excess, spared, SHED_RETRY_AFTER_MS);
     }
 
     /// Waits until this master has applied all writes that were acknowledged earlier, so that a
@@ -742,6 +771,12 @@ async fn serve_connection(
             ended.run_until_cancelled(probe::answer(&shared, served, request, &peer)).await;
         }
         Ok(Some((served, Greeting::Attach(attach)))) => {
+            if attach.role.is_standby() && !shared.has_room_for_standby() {
+                let reason = NO_STANDBY.into();
+                let bye = ToMinion::Bye { reason, retry_after_ms: STANDBY_RETRY_AFTER_MS };
+                writer::close_with(served, bye).await;
+                return;
+            }
             if let Err(reason) = shared.admit(&served, &attach, &peer) {
                 writer::dismiss(served, reason.into()).await;
                 return;

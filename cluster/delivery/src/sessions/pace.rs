@@ -46,7 +46,7 @@ const BURST_MIN: f64 = 128.0;
 
 /// The timer lateness at which the sessions' runtime counts as overloaded. It is a twentieth of the
 /// handshake timeout. Raft's heartbeats run on another runtime and are not affected.
-const OVERLOAD_LATENESS: Duration = Duration::from_millis(250);
+pub(super) const OVERLOAD_LATENESS: Duration = Duration::from_millis(250);
 
 /// The handshake response time at which a minion counts as overloaded. It is more than twice the
 /// longest network round trip.
@@ -246,7 +246,7 @@ mod tests {
 
     #[test]
     fn reconnect_window_is_the_time_other_masters_need_to_admit_the_minions() {
-        let capacity = AttachCapacity { rate: 1000, burst: 500 };
+        let capacity = AttachCapacity { rate: 1000, burst: 500, ..AttachCapacity::default() };
         let longest = Duration::from_secs(30);
         let window = |minions| reconnect_window(minions, capacity, longest).as_millis();
         assert_eq!(

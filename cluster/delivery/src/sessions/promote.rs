@@ -5,7 +5,7 @@
 //!   a peer misses a probe ─▶ suspected: probed once more ─▶ dead
 //!     ─▶ Promote to every standby session whose minion uses that peer
 //!   a standby session is `failback_seconds` old, and its minion prefers this master
-//!     ─▶ Move, at a limited rate
+//!     ─▶ Move, at a limited rate, and only while no minion waits to attach
 //! ```
 //!
 //! [`FailureDetector`] makes the decisions, and [`run_failover`] sends the probes and messages. A
@@ -234,17 +234,14 @@ async fn run_failback(consensus: &Consensus, sessions: &Sessions) {
         budget.set_limits(per_second, per_second);
         budget.refill(now);
 
-        if consensus.is_draining() || !consensus.quorum().fresh {
+        // A move costs a handshake and an admission, which minions without a master need more.
+        let is_busy = sessions.is_overloaded() || sessions.are_minions_waiting();
+        if is_busy || consensus.is_draining() || !consensus.quorum().fresh {
             continue;
         }
 
         let min_age = Duration::from_secs(settings.failback_seconds);
-
-        // Copy only the standbys that are due. Copying all of them on every check would be too
-        // expensive for a large fleet.
-        let standbys = sessions
-            .roster()
-            .standbys(|standby| standby.preferred && now.saturating_sub(standby.since) >= min_age);
+        let standbys = sessions.roster().preferring_standbys();
         requested_at.retain(|_, at| now.saturating_sub(*at) < standby::FAILBACK_RETRY_INTERVAL);
 
         // Use the whole part of the budget. The fraction carries over to the next check.

@@ -5,13 +5,12 @@
 //! start-up the master performs a few handshakes with itself, so that the first mass reconnect
 //! after a restart already meets a measured rate.
 
-use super::pace::AttachRateEstimator;
+use super::SessionsState;
+use super::pace::{AttachRateEstimator, OVERLOAD_LATENESS};
 use super::slots::{SlotCounts, SlotDecision, Slots};
-use crate::presence::Presence;
 use saltern_consensus::admission::rejections::{Reason, RejectionLog};
 use saltern_consensus::mesh::presence::AttachCapacity;
 use saltern_consensus::period;
-use saltern_consensus::replica::Replica;
 use saltern_pubsub::serve::MasterCredentials;
 use saltern_system::lock::Mutex;
 use saltern_wire::MinionId;
@@ -26,6 +25,10 @@ use tokio_util::sync::CancellationToken;
 /// The interval at which the permitted rate of new minion sessions is adjusted to the measured
 /// load.
 const ADJUST_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The time for which a master still reports an overload or a queue after the last sign of it.
+/// Load comes in waves, and minions that were turned away return within this time.
+const LOAD_MEMORY: Duration = Duration::from_secs(10);
 
 /// The number of trial handshakes at start-up. Several are needed because the first ones run with
 /// cold caches. Together they take a few milliseconds.
@@ -57,7 +60,11 @@ impl QueueState {
         reason = "a rate and a burst are some thousands"
     )]
     pub fn capacity(&self) -> AttachCapacity {
-        AttachCapacity { rate: self.rate as u32, burst: self.burst as u32 }
+        AttachCapacity {
+            rate: self.rate as u32,
+            burst: self.burst as u32,
+            ..AttachCapacity::default()
+        }
     }
 }
 
@@ -73,6 +80,12 @@ struct AttachQueueInner {
     slots: Slots,
     pace: AttachRateEstimator,
     burst: f64,
+    /// The monotonic time at which the load is next checked.
+    check_due: Duration,
+    /// The monotonic time until which this master counts as overloaded.
+    overloaded_until: Duration,
+    /// The monotonic time until which minions count as waiting to attach.
+    queued_until: Duration,
 }
 
 impl AttachQueue {
@@ -81,12 +94,16 @@ impl AttachQueue {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let pace = AttachRateEstimator::new(measure_handshake_cost(io, credentials), cores);
         let (rate, burst) = pace.rate(0);
-        let slots = Slots::new(rate, burst, io.clock.monotonic());
-        Self {
-            io: io.clone(),
-            rejections,
-            state: Mutex::new(AttachQueueInner { slots, pace, burst }),
-        }
+        let now = io.clock.monotonic();
+        let state = AttachQueueInner {
+            slots: Slots::new(rate, burst, now),
+            pace,
+            burst,
+            check_due: now,
+            overloaded_until: Duration::ZERO,
+            queued_until: Duration::ZERO,
+        };
+        Self { io: io.clone(), rejections, state: Mutex::new(state) }
     }
 
     /// Decides whether a peer from the address `source` may continue its handshake. `ticket`
@@ -136,36 +153,28 @@ impl AttachQueue {
         }
     }
 
-    /// Periodically adjusts the attach rate to the load and to the setting `attach_per_second`, and
-    /// reports it to the other masters through `presence`. Runs until `cancel` is triggered.
-    ///
-    /// This must run on the sessions' runtime, because it measures that runtime's lateness.
-    pub(crate) async fn run_rate_control(
-        self: Arc<Self>,
-        replica: Arc<dyn Replica>,
-        presence: Presence,
-        cancel: CancellationToken,
-    ) {
-        loop {
-            let is_idle = self.state.lock().pace.is_idle();
-            let pause = if is_idle {
-                period::until_next(&*self.io.clock, period::IDLE)
-            } else {
-                ADJUST_INTERVAL
-            };
+    /// Returns whether the sessions' runtime is running late, or has done so a moment ago.
+    pub(super) fn is_overloaded(&self) -> bool {
+        let now = self.io.clock.monotonic();
+        let state = self.state.lock();
+        now < state.overloaded_until || now >= state.check_due + OVERLOAD_LATENESS
+    }
 
-            // Sleep, and take any extra delay as a measure of the runtime's load.
-            let before = self.io.clock.monotonic();
-            tokio::select! {
-                () = cancel.cancelled() => return,
-                () = tokio::time::sleep(pause) => {}
-            }
+    /// Returns whether minions are waiting to attach, or were a moment ago.
+    pub(super) fn has_queue(&self) -> bool {
+        self.io.clock.monotonic() < self.state.lock().queued_until
+    }
 
-            let now = self.io.clock.monotonic();
-            let limit = replica.tables().settings().attach_per_second;
-            self.adjust_rate(now, now.saturating_sub(before + pause), limit);
-            presence.set_attach_capacity(self.read().capacity());
-        }
+    /// Schedules the next check of the load, and returns its monotonic time.
+    fn schedule_check(&self) -> Duration {
+        let mut state = self.state.lock();
+        let pause = if state.pace.is_idle() {
+            period::until_next(&*self.io.clock, period::IDLE)
+        } else {
+            ADJUST_INTERVAL
+        };
+        state.check_due = self.io.clock.monotonic() + pause;
+        state.check_due
     }
 
     /// Recomputes the attach rate after a timer fired `late`. `limit` is the operator's maximum
@@ -177,6 +186,39 @@ impl AttachQueue {
         state.burst = burst;
         state.slots.set_rate(rate, burst, now);
         state.slots.poll(now);
+
+        if late >= OVERLOAD_LATENESS {
+            state.overloaded_until = now + LOAD_MEMORY;
+        }
+        if state.slots.waiting() > 0 {
+            state.queued_until = now + LOAD_MEMORY;
+        }
+    }
+}
+
+/// Periodically adjusts the attach rate to the load and to the setting `attach_per_second`, and
+/// reports it to the other masters. Runs until `cancel` is triggered.
+///
+/// This must run on the sessions' runtime, because it measures that runtime's lateness.
+pub(super) async fn run_rate_control(shared: Arc<SessionsState>, cancel: CancellationToken) {
+    let SessionsState { queue, io, .. } = &*shared;
+    loop {
+        // Sleep, and take any extra delay as a measure of the runtime's load.
+        let due = queue.schedule_check();
+        tokio::select! {
+            () = cancel.cancelled() => return,
+            () = tokio::time::sleep(due.saturating_sub(io.clock.monotonic())) => {}
+        }
+
+        let now = io.clock.monotonic();
+        let limit = shared.replica.tables().settings().attach_per_second;
+        queue.adjust_rate(now, now.saturating_sub(due), limit);
+
+        shared.presence.set_attach_capacity(AttachCapacity {
+            has_queue: queue.has_queue(),
+            is_full: !shared.has_room_for_standby(),
+            ..queue.read().capacity()
+        });
     }
 }
 

@@ -255,6 +255,8 @@ struct SessionTable {
     recent: VecDeque<(Duration, u32)>,
     /// The keys of the standby sessions.
     standbys: BTreeSet<PublicKey>,
+    /// The keys of the standby sessions whose minions prefer this master to their primary one.
+    preferring: BTreeSet<PublicKey>,
 }
 
 /// The numbers of sessions on this master.
@@ -305,10 +307,7 @@ impl Roster {
             old.send_queue.end(messages);
         }
 
-        if session.standby.is_some() {
-            table.standbys.insert(session.public_key);
-        }
-
+        table.index_standby(session.public_key, session.standby.as_ref());
         table.by_key.insert(session.public_key, session);
         replaced
     }
@@ -346,14 +345,10 @@ impl Roster {
         };
 
         let since = session.standby.as_ref().map(|before| before.since);
-        let is_standby = standby.is_some();
-        session.standby =
-            standby.map(|standby| Standby { since: since.unwrap_or(standby.since), ..standby });
-        if is_standby {
-            table.standbys.insert(*key);
-        } else {
-            table.standbys.remove(key);
-        }
+        session.standby = standby
+            .clone()
+            .map(|standby| Standby { since: since.unwrap_or(standby.since), ..standby });
+        table.index_standby(*key, standby.as_ref());
     }
 
     /// Stores the agent's status for the session `id` of `key`, unless the session has been
@@ -392,6 +387,14 @@ impl Roster {
         table.standbys.iter().filter_map(session).collect()
     }
 
+    /// Returns the standby sessions whose minions prefer this master, with their keys. Takes no
+    /// time in a fleet that has settled.
+    pub fn preferring_standbys(&self) -> Vec<(PublicKey, Standby)> {
+        let table = self.table.lock();
+        let session = |key: &PublicKey| Some((*key, table.by_key.get(key)?.standby.clone()?));
+        table.preferring.iter().filter_map(session).collect()
+    }
+
     /// Ends up to `count` standby sessions, and tells their minions to wait `retry_after_ms` before
     /// retrying. Sessions whose primary master is `spared` are chosen last.
     pub fn dismiss_standbys(&self, count: u64, spared: Option<MasterId>, retry_after_ms: u64) {
@@ -406,7 +409,7 @@ impl Roster {
         for (key, standby) in standbys.into_iter().take(count) {
             // Remove the session from the count now, so that the next arrival does not see it as
             // excess again.
-            self.table.lock().standbys.remove(&key);
+            self.table.lock().index_standby(key, None);
             let reason = "this spare connection for failover was closed because its place is \
                           needed for minions that work through this master; no action is needed"
                 .into();
@@ -510,6 +513,19 @@ impl Roster {
 }
 
 impl SessionTable {
+    /// Enters the session of `key` into the indexes of standby sessions, or takes it out of them.
+    fn index_standby(&mut self, key: PublicKey, standby: Option<&Standby>) {
+        self.standbys.remove(&key);
+        self.preferring.remove(&key);
+
+        if let Some(standby) = standby {
+            self.standbys.insert(key);
+            if standby.preferred {
+                self.preferring.insert(key);
+            }
+        }
+    }
+
     /// Forgets the admissions that happened before the monotonic time `before`.
     fn forget_admissions(&mut self, before: Duration) {
         while self.recent.pop_front_if(|(admitted_at, _)| *admitted_at < before).is_some() {}
@@ -518,7 +534,7 @@ impl SessionTable {
     /// Removes the session of `key` from the table and from all indexes, and returns it.
     fn take(&mut self, key: &PublicKey) -> Option<Session> {
         let session = self.by_key.remove(key)?;
-        self.standbys.remove(key);
+        self.index_standby(*key, None);
 
         if let Some(admission) = session.admission
             && self.accepted.get(&admission.ordinal.0) == Some(key)

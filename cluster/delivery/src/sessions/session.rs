@@ -28,7 +28,7 @@ use crate::sessions::limits::{
     PROOF_COST, SessionRateLimits, network_of, reason_to_reject_key, source_of,
 };
 use crate::sessions::roster::{SendQueue, Session, SessionAdmission, SessionId};
-use crate::sessions::standby::{Standby, silence_max};
+use crate::sessions::standby::Standby;
 use crate::sessions::writer::write;
 use crate::sessions::{RETRY_AFTER_MS, SessionsState, clones};
 use futures::future::BoxFuture;
@@ -44,6 +44,7 @@ use saltern_wire::cast;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::fetch::FileRequest;
 use saltern_wire::freshness::Nonce;
+use saltern_wire::limits::PING_INTERVAL_MS_MAX;
 use saltern_wire::live::PAGE_BYTES_MAX;
 use saltern_wire::session::{
     Attach, Call, CallError, CallResponse, FanoutGrant, KeyStatus, MoveReason, SessionRole,
@@ -81,8 +82,12 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 const ADMISSION_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The least time between two notices that tell a minion that this master is still receiving its
-/// long message. A minion waits 4 s for a sign of life.
+/// long message. A minion waits 9 s for a sign of life.
 const RECEIVING_NOTICE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The time by which a minion's ping may be late before its session is ended. The kernel finds a
+/// dead host sooner, so this is for a minion that hangs, and for hosts behind a proxy.
+const PING_LATENESS_MAX: Duration = Duration::from_secs(20);
 
 /// The details of a new session that are known when its task starts.
 pub(crate) struct SessionStart {
@@ -322,7 +327,10 @@ impl Reader<'_> {
     /// Also applies the session's rate limit, and ends the session if the minion is silent for too
     /// long.
     async fn run(mut self, mut receiver: ServedReceiver) {
-        let mut silence_timeout = pin!(tokio::time::sleep(silence_max(self.role)));
+        let ping_interval_ms =
+            self.context.attach.ping_interval_ms.unwrap_or(0).min(PING_INTERVAL_MS_MAX);
+        let silence_max = Duration::from_millis(ping_interval_ms) + PING_LATENESS_MAX;
+        let mut silence_timeout = pin!(tokio::time::sleep(silence_max));
 
         // Messages are read only after this timer has elapsed. Until then, they wait in the
         // minion's own socket.
@@ -344,14 +352,17 @@ impl Reader<'_> {
             tokio::select! {
                 biased;
                 () = self.context.send_queue.ended() => return,
-                () = self.context.send_queue.recheck().notified() => self.check_key_status(),
+                () = self.context.send_queue.recheck().notified() => {
+                    self.check_key_status();
+                    self.check_for_clones();
+                }
                 Some(done) = self.work.next() => self.handle_finished_work(done),
                 received = receive(&mut receiver, self.reported_status),
                     if pause.is_elapsed() && !yields_to_failover => match received
                 {
                     // Part of a large message has arrived, so the minion is not silent.
                     Ok(Received::Progress) => {
-                        silence_timeout.set(tokio::time::sleep(silence_max(self.role)));
+                        silence_timeout.set(tokio::time::sleep(silence_max));
                         self.handle_progress();
                     }
                     Ok(Received::Message(message)) => {
@@ -359,7 +370,7 @@ impl Reader<'_> {
                         let cost = self.cost(&message);
                         let can_wait = tolerates_read_delay(&message);
                         self.handle_message(message);
-                        silence_timeout.set(tokio::time::sleep(silence_max(self.role)));
+                        silence_timeout.set(tokio::time::sleep(silence_max));
 
                         let now = self.shared.io.clock.monotonic();
                         yields_to_failover = can_wait && self.shared.failover_priority.is_on(now);

@@ -20,20 +20,6 @@ use saltern_wire::session::SessionRole;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The time without a message after which a primary session is ended. Every minion pings at least
-/// every 15 s.
-const SILENCE_MAX: Duration = Duration::from_secs(20);
-
-/// The time without a message after which a standby session (a minion's spare connection for
-/// failover) is ended. A minion sends a message on it every 15 s.
-const STANDBY_SILENCE_MAX: Duration = Duration::from_secs(60);
-
-/// Returns how long a minion may send nothing on a session with this `role` before the session is
-/// ended.
-pub(super) fn silence_max(role: SessionRole) -> Duration {
-    if role.is_standby() { STANDBY_SILENCE_MAX } else { SILENCE_MAX }
-}
-
 /// The percentage of a master's session capacity up to which new standby sessions (minions' spare
 /// connections for failover) are admitted.
 const ADMIT_BELOW_PERCENT: u64 = 75;

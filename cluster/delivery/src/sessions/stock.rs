@@ -160,6 +160,7 @@ impl Sessions {
             role: SessionRole::default(),
             level: LEVEL,
             agent: agent.clone(),
+            ping_interval_ms: None,
             token_proof: None,
         };
         let id = SessionId(shared.next_session_id.fetch_add(1, Ordering::Relaxed));

@@ -17,7 +17,7 @@ use saltern_model::batch::{BATCH_DURATION_MS_MAX, BatchPolicy};
 use saltern_model::sealed_call;
 use saltern_store::Tables;
 use saltern_store::command::JobCommand;
-use saltern_wire::binary::{BinaryError, BinaryId};
+use saltern_wire::binary::{BinaryChoice, BinaryError};
 use saltern_wire::crypto::Signed;
 use saltern_wire::decoder::memory_of;
 use saltern_wire::excerpt::Excerpt;
@@ -453,19 +453,19 @@ fn choose_revisions(
     Ok(Some(revisions))
 }
 
-/// Adds the revision of the minion binary to `revisions` if `call` is an upgrade.
+/// Adds the revisions of the minion binaries to `revisions` if `call` is an upgrade.
 ///
-/// Fails with `Invalid` if the call names no SHA-256 or if `targets` include a stock minion, and
-/// with `NotFound` if no binary has that SHA-256.
+/// Fails with `Invalid` if the call names no SHA-256, names a binary for the wrong architecture, or
+/// if `targets` include a stock minion. Fails with `NotFound` if a SHA-256 is unknown.
 fn name_binary(
     tables: &Tables,
     call: &Invocation,
     targets: &RoaringBitmap,
     revisions: &mut Revisions,
 ) -> Result<(), ApiError> {
-    let needed = BinaryId::needed_by(call)
+    let needed = BinaryChoice::needed_by(call)
         .map_err(|error| ApiError::new(ApiErrorCode::Invalid, error.to_string()))?;
-    let Some(id) = needed else { return Ok(()) };
+    let Some(choice) = needed else { return Ok(()) };
 
     // An upgrade ends at its first failure, so a stock minion would stop it halfway.
     let stock = tables.stock_minions_among(targets);
@@ -478,9 +478,21 @@ fn name_binary(
         return Err(ApiError::new(ApiErrorCode::Invalid, message));
     }
 
-    let Some(binary) = tables.binary(&id) else {
-        return Err(ApiError::new(ApiErrorCode::NotFound, BinaryError::NotFound(id).to_string()));
-    };
-    revisions.binaries.insert(id.environment().clone(), binary.commit);
+    for (named_for, id) in choice.binaries() {
+        let Some(binary) = tables.binary(id) else {
+            let message = BinaryError::NotFound(id.clone()).to_string();
+            return Err(ApiError::new(ApiErrorCode::NotFound, message));
+        };
+        if let Some(named_for) = named_for.filter(|named_for| *named_for != binary.architecture) {
+            let message = format!(
+                "minion binary {} is built for {}, not for {named_for}; see `saltern minion \
+                 binaries list`",
+                id.short(),
+                binary.architecture
+            );
+            return Err(ApiError::new(ApiErrorCode::Invalid, message));
+        }
+        revisions.binaries.insert(id.environment().clone(), binary.commit);
+    }
     Ok(())
 }

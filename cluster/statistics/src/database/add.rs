@@ -99,16 +99,16 @@ impl Database {
         }
 
         // A minion never inherits the rows of another minion that had its ordinal.
-        let mut host = self.host(ordinal)?;
+        let mut host = self.indexed_host(ordinal);
         if host.take_if(|host| host.minion != *minion).is_some() {
             self.delete_host_locked(ordinal, now_ms)?;
         }
-        let newest = host.as_ref().map(|host| header_of(&host.row)).transpose()?;
+        let newest_ms = host.as_ref().map(|host| host.time_ms);
         let sampled_ms_max = host.as_ref().map_or(0, |host| host.sampled_ms_max);
 
         // Nearly every row continues its host's history, and needs no look at its neighbours.
         let is_fine = row.time_ms >= cutoffs.oldest_ms(Resolution::Fine);
-        let is_next = newest.is_none_or(|newest| {
+        let is_next = host.as_ref().is_none_or(|newest| {
             row.sampled_ms > sampled_ms_max
                 && row.time_ms >= newest.time_ms.saturating_add(ROW_DISTANCE_MS_MIN)
                 && row.schema == newest.schema
@@ -122,8 +122,8 @@ impl Database {
 
         // A row may lie in the future if the clock has been set back. It does not stay the newest.
         let is_newest =
-            newest.is_none_or(|newest| row.time_ms > newest.time_ms || newest.time_ms > future_ms);
-        let is_coarse = self.is_earliest_in_slot(ordinal, row.time_ms, newest)?;
+            newest_ms.is_none_or(|newest_ms| row.time_ms > newest_ms || newest_ms > future_ms);
+        let is_coarse = self.is_earliest_in_slot(ordinal, row.time_ms, newest_ms)?;
         if !(is_fine || is_coarse || is_newest) {
             return Ok(Added::Repeated);
         }
@@ -139,12 +139,13 @@ impl Database {
                 needed_until_ms = row.time_ms.saturating_add(cast::millis(resolution.retention()));
             }
         }
-        schemas::extend(&mut batch, row.schema, usage, row.time_ms, needed_until_ms);
+        let usage = schemas::extend(&mut batch, row.schema, usage, row.time_ms, needed_until_ms);
 
         let sampled_ms_max = sampled_ms_max.max(row.sampled_ms);
-        let record = match host {
-            Some(host) if !is_newest => HostRecord { sampled_ms_max, ..host },
-            Some(_) | None => HostRecord {
+        let kept_record = if is_newest { None } else { self.host(ordinal)? };
+        let record = match kept_record {
+            Some(record) => HostRecord { sampled_ms_max, ..record },
+            None => HostRecord {
                 minion: minion.clone(),
                 row: encoded,
                 interval_ms: new.interval_ms,
@@ -153,16 +154,14 @@ impl Database {
             },
         };
         batch.put(Table::StatisticsHosts, keys::host(ordinal), encode(&record));
+        let indexed = IndexedHost::of(record)?;
 
         let position = self.positions.next();
         let is_listed = is_fine && feed::put(&mut batch, position, new);
         self.kv.write(batch)?;
 
-        if is_newest {
-            let indexed =
-                IndexedHost { minion: record.minion, time_ms: row.time_ms, schema: row.schema };
-            self.hosts.write().insert(ordinal, indexed);
-        }
+        self.usages.insert(row.schema, usage);
+        self.hosts.write().insert(ordinal, indexed);
         if is_listed {
             self.positions.advance(position);
         }
@@ -188,10 +187,10 @@ impl Database {
         &self,
         ordinal: Ordinal,
         time_ms: u64,
-        newest: Option<RowHeader>,
+        newest_ms: Option<u64>,
     ) -> Result<bool, StoreError> {
         let slot = keys::slot(Resolution::Coarse, time_ms);
-        if newest.is_some_and(|newest| (slot..=time_ms).contains(&newest.time_ms)) {
+        if newest_ms.is_some_and(|newest_ms| (slot..=time_ms).contains(&newest_ms)) {
             return Ok(false);
         }
 

@@ -48,6 +48,7 @@ pub(crate) struct Database {
     /// The essentials of every host's record.
     hosts: RwLock<BTreeMap<Ordinal, IndexedHost>>,
     schemas: Mutex<schemas::SchemaCache>,
+    usages: schemas::UsageCache,
     positions: feed::Positions,
     writer: Mutex<Writer>,
 }
@@ -69,6 +70,17 @@ pub(crate) struct IndexedHost {
     pub(crate) time_ms: u64,
     /// The schema of the newest row.
     schema: SchemaId,
+    /// The highest time by the minion's clock among all of its rows.
+    sampled_ms_max: u64,
+}
+
+impl IndexedHost {
+    /// Returns the essentials of `record`. Fails if its row is damaged.
+    fn of(record: HostRecord) -> Result<Self, StoreError> {
+        let HostRecord { minion, row, sampled_ms_max, .. } = record;
+        let RowHeader { time_ms, schema, .. } = header_of(&row)?;
+        Ok(Self { minion, time_ms, schema, sampled_ms_max })
+    }
 }
 
 /// The record of a host. It outlives the host's fine rows, so that a dead host shows its last row.
@@ -102,9 +114,7 @@ impl Database {
         let mut hosts = BTreeMap::new();
         for_each(&*kv, Table::StatisticsHosts, &KeyRange::all(), |key, value| {
             let ordinal = keys::parse_host(key).ok_or_else(|| damaged("the key of a host"))?;
-            let record: HostRecord = decode_record(value)?;
-            let RowHeader { time_ms, schema, .. } = header_of(&record.row)?;
-            hosts.insert(ordinal, IndexedHost { minion: record.minion, time_ms, schema });
+            hosts.insert(ordinal, IndexedHost::of(decode_record(value)?)?);
             Ok(())
         })?;
 
@@ -113,6 +123,7 @@ impl Database {
             kv,
             hosts: RwLock::new(hosts),
             schemas: Mutex::default(),
+            usages: schemas::UsageCache::default(),
             writer: Mutex::default(),
         })
     }
@@ -131,6 +142,16 @@ impl Database {
     pub(crate) fn host(&self, ordinal: Ordinal) -> Result<Option<HostRecord>, StoreError> {
         let value = self.kv.get(Table::StatisticsHosts, &keys::host(ordinal))?;
         value.map(|value| decode_record(&value)).transpose()
+    }
+
+    /// Returns whether the host `ordinal` has a row at exactly the time `time_ms`. Reads only
+    /// memory unless the host has a later row.
+    pub(crate) fn has_row(&self, ordinal: Ordinal, time_ms: u64) -> Result<bool, StoreError> {
+        let newest_ms = self.hosts.read().get(&ordinal).map(|host| host.time_ms);
+        if newest_ms.is_none_or(|newest_ms| newest_ms <= time_ms) {
+            return Ok(newest_ms == Some(time_ms));
+        }
+        Ok(self.encoded_row(ordinal, time_ms)?.is_some())
     }
 
     /// Returns the encoded fine row of the host `ordinal` that has exactly the time `time_ms`.

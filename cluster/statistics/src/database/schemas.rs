@@ -8,6 +8,7 @@ use crate::row::{DAY_MS, take_array};
 use lru::LruCache;
 use saltern_store::StoreError;
 use saltern_store::kv::{Batch, KeyRange, Table};
+use saltern_system::lock::Mutex;
 use saltern_wire::codec::{Encoded, encode, encode_as};
 use saltern_wire::statistics::{Schema, SchemaId};
 use serde::{Deserialize, Serialize};
@@ -16,6 +17,8 @@ use std::sync::Arc;
 
 /// The memory for decoded schemas, in bytes. It holds about 300 typical ones.
 const CACHE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The number of usages in memory, at about 100 bytes each. Most hosts have a schema of their own.
+const CACHED_USAGES_MAX: usize = 100_000;
 /// The approximate memory of a series apart from its text, in bytes.
 const SERIES_OVERHEAD_BYTES: usize = 80;
 /// The approximate memory of a map of labels apart from its text, in bytes.
@@ -76,6 +79,27 @@ impl SchemaCache {
     }
 }
 
+/// The usages of the schemas that rows were last stored with, so that storing the next row reads
+/// nothing from the disk. Only the holder of the writer's lock changes it.
+pub(super) struct UsageCache(Mutex<LruCache<SchemaId, Usage>>);
+
+impl Default for UsageCache {
+    fn default() -> Self {
+        Self(Mutex::new(LruCache::unbounded()))
+    }
+}
+
+impl UsageCache {
+    /// Records the usage that has just been written for the schema `id`.
+    pub(super) fn insert(&self, id: SchemaId, usage: Usage) {
+        let mut usages = self.0.lock();
+        usages.put(id, usage);
+        if usages.len() > CACHED_USAGES_MAX {
+            usages.pop_lru();
+        }
+    }
+}
+
 impl Database {
     /// Returns the schema `id`, or `None` if it is not stored.
     pub(crate) fn schema(&self, id: SchemaId) -> Result<Option<Arc<Schema>>, StoreError> {
@@ -98,6 +122,10 @@ impl Database {
 
     /// Returns the usage of the schema `id`, or `None` if it is not stored.
     pub(super) fn usage(&self, id: SchemaId) -> Result<Option<Usage>, StoreError> {
+        if let Some(usage) = self.usages.0.lock().peek(&id) {
+            return Ok(Some(*usage));
+        }
+
         let value = self.kv.get(Table::StatisticsSchemas, &key(USAGE_PREFIX, id))?;
         value.map(|value| decode_record(&value)).transpose()
     }
@@ -136,6 +164,7 @@ impl Database {
         if batch.is_empty() {
             return Ok(false);
         }
+        self.usages.0.lock().clear();
         self.kv.write(batch)?;
         *self.schemas.lock() = SchemaCache::default();
         Ok(true)
@@ -149,16 +178,25 @@ pub(super) fn put(batch: &mut Batch, id: SchemaId, schema: &Schema) -> Usage {
 }
 
 /// Adds to `batch` that a row at `time_ms` needs the schema `id` until `until_ms`, unless `usage`
-/// says so already.
-pub(super) fn extend(batch: &mut Batch, id: SchemaId, usage: Usage, time_ms: u64, until_ms: u64) {
-    if usage.expires_ms < until_ms || usage.rows_end_ms <= time_ms {
-        // The extra day spares the next rows this write.
-        let expires_ms = usage.expires_ms.max(until_ms.saturating_add(DAY_MS));
-        let day_end_ms = (time_ms - time_ms % DAY_MS).saturating_add(DAY_MS);
-        let rows_end_ms = usage.rows_end_ms.max(day_end_ms);
-        let extended = Usage { expires_ms, rows_end_ms, ..usage };
-        batch.put(Table::StatisticsSchemas, key(USAGE_PREFIX, id), encode(&extended));
+/// says so already. Returns the resulting usage.
+pub(super) fn extend(
+    batch: &mut Batch,
+    id: SchemaId,
+    usage: Usage,
+    time_ms: u64,
+    until_ms: u64,
+) -> Usage {
+    if usage.expires_ms >= until_ms && usage.rows_end_ms > time_ms {
+        return usage;
     }
+
+    // The extra day spares the next rows this write.
+    let expires_ms = usage.expires_ms.max(until_ms.saturating_add(DAY_MS));
+    let day_end_ms = (time_ms - time_ms % DAY_MS).saturating_add(DAY_MS);
+    let rows_end_ms = usage.rows_end_ms.max(day_end_ms);
+    let extended = Usage { expires_ms, rows_end_ms, ..usage };
+    batch.put(Table::StatisticsSchemas, key(USAGE_PREFIX, id), encode(&extended));
+    extended
 }
 
 fn key(prefix: u8, id: SchemaId) -> Vec<u8> {

@@ -172,7 +172,7 @@ impl Puller {
             store.with_database(|database| {
                 let mut missing = Vec::new();
                 for row in listed {
-                    if database.encoded_row(row.ordinal, row.time_ms)?.is_none() {
+                    if !database.has_row(row.ordinal, row.time_ms)? {
                         missing.push(row);
                     }
                 }

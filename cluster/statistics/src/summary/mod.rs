@@ -15,7 +15,7 @@ use crate::handle::Statistics;
 use host::{Entry, Renew};
 use saltern_api_types::statistics::{FilesystemUsage, HostSummary, RankBy};
 use saltern_system::lock::RwLock;
-use saltern_wire::Ordinal;
+use saltern_wire::{Ordinal, cast};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,11 +23,18 @@ use std::time::Duration;
 /// The number of a host's intervals after which its newest row is no longer current.
 pub const STALE_INTERVALS: u32 = 3;
 
-/// The time between two calls of [`Summaries::refresh`].
-pub const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
+/// The time between two calls of [`Summaries::refresh`] in a small fleet.
+const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(2);
 
-/// The number of refreshes over which the trends of a large fleet are spread after a start.
-const TREND_ROUNDS: usize = 100;
+/// The time between two calls in a large fleet. The web UI's pages reload about as often.
+const REFRESH_INTERVAL_MAX: Duration = Duration::from_secs(14);
+
+/// The number of hosts for which the time between two calls grows by [`REFRESH_INTERVAL_MIN`]. Each
+/// call looks at every host, and takes about a millisecond for this many.
+const HOSTS_PER_INTERVAL: usize = 1_000;
+
+/// The time over which the trends of a large fleet are spread after a start.
+const TREND_SPREAD: Duration = Duration::from_secs(200);
 
 /// The number of hosts whose trends one refresh may always compute.
 const TRENDS_PER_REFRESH_MIN: usize = 50;
@@ -53,6 +60,11 @@ impl Summaries {
         self.entries.read().get(&ordinal).map(|entry| Arc::clone(&entry.summary))
     }
 
+    /// Returns the time to leave between two calls of [`Summaries::refresh`].
+    pub fn refresh_interval(&self) -> Duration {
+        refresh_interval(self.entries.read().len())
+    }
+
     /// Brings the summaries up to date with the store. This function blocks.
     ///
     /// Fails with the first error if the rows of a host cannot be read. That host loses its
@@ -62,7 +74,9 @@ impl Summaries {
         let now_ms = statistics.now_ms();
         self.entries.write().retain(|ordinal, _| hosts.contains_key(ordinal));
 
-        let mut trends_left = TRENDS_PER_REFRESH_MIN.max(hosts.len() / TREND_ROUNDS);
+        let rounds = TREND_SPREAD.as_secs() / refresh_interval(hosts.len()).as_secs();
+        let mut trends_left =
+            TRENDS_PER_REFRESH_MIN.max(hosts.len() / cast::saturating::<usize>(rounds));
         let mut outcome = Ok(());
         for (ordinal, time_ms) in hosts {
             let entries = self.entries.read();
@@ -119,6 +133,12 @@ impl Summaries {
         self.entries.write().insert(ordinal, entry);
         Ok(Some(HostDetails { summary, filesystems }))
     }
+}
+
+/// Returns the time between two refreshes of the summaries of so many `hosts`.
+fn refresh_interval(hosts: usize) -> Duration {
+    let steps = cast::saturating::<u32>(1 + hosts / HOSTS_PER_INTERVAL);
+    REFRESH_INTERVAL_MIN.saturating_mul(steps).min(REFRESH_INTERVAL_MAX)
 }
 
 /// Returns a number that is higher for a host that is worse off by the figure `by`. Returns `None`

@@ -81,6 +81,7 @@ impl Phantoms {
                 role: SessionRole::default(),
                 level: LEVEL,
                 agent: Default::default(),
+                ping_interval_ms: None,
                 token_proof: None,
             };
 

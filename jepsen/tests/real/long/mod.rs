@@ -17,6 +17,7 @@ macro_rules! tests_in_network {
     )+};
 }
 
+mod arm;
 mod backlog;
 mod cloud_init;
 mod clouds;

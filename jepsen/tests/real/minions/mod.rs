@@ -7,6 +7,7 @@ mod definitions;
 mod events;
 mod frozen_masters;
 mod host_failures;
+mod idle;
 mod kill_at_every_step;
 mod peers;
 mod proxy;

@@ -149,6 +149,7 @@ pub async fn open_rogue_session(test_cluster: &RealCluster, name: &str) -> anyho
         role: SessionRole::default(),
         level: LEVEL,
         agent: Default::default(),
+        ping_interval_ms: None,
         token_proof: None,
     };
 
@@ -436,6 +437,8 @@ async fn five_offenders_do_not_disturb_other_minions_and_each_is_reported() -> a
         masters: 3,
         minions: 1,
         master_extra: SLOW_ELECTIONS.into(),
+        // Its master then gives up on the minion that is frozen after 23 s instead of 65.
+        minion_extra: "ping_interval_ms: 3000\n".into(),
         ..RealClusterOptions::default()
     })
     .await?;

@@ -38,8 +38,8 @@ const HAS_UPDATES: i32 = 100;
 
 /// The architectures that a host can have packages of besides its own. They tell the name
 /// `glibc.i686` from the name `python3.11`.
-const FOREIGN_ARCHITECTURES: [&str; 9] =
-    ["i386", "i486", "i586", "i686", "x86_64", "x86_64_v2", "armv7hl", "ppc", "s390"];
+const FOREIGN_ARCHITECTURES: [&str; 10] =
+    ["aarch64", "i386", "i486", "i586", "i686", "x86_64", "x86_64_v2", "armv7hl", "ppc", "s390"];
 
 /// The package provider for the RedHat family.
 pub(super) struct Dnf;

@@ -9,6 +9,7 @@ use crate::grains;
 use saltern_config_loader::{ConfigLoadError, Schema};
 use saltern_states::definitions::{Kind, check_configured};
 use saltern_wire::io::{Address, AddressError, TransportKind};
+use saltern_wire::limits::PING_INTERVAL_MS_MAX;
 use saltern_wire::limits::{STATISTICS_INTERVAL_MS_MAX, STATISTICS_INTERVAL_MS_MIN};
 use saltern_wire::undo::check_period;
 use saltern_wire::{Map, MinionId, Value};
@@ -223,9 +224,8 @@ pub(crate) fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, C
     ];
 
     for (key, value, field) in durations {
-        // A master closes a session that is silent for 20 s, so pings must be well below that. For
-        // the other timers, more than an hour is always a mistake.
-        let ms_max = if key == "ping_interval_ms" { 10_000 } else { 3_600_000 };
+        // For the other timers, more than an hour is always a mistake.
+        let ms_max = if key == "ping_interval_ms" { PING_INTERVAL_MS_MAX } else { 3_600_000 };
         match value {
             // With only a few milliseconds, scheduling delays alone would make a master look dead.
             Some(ms) if !(10..=ms_max).contains(&ms) => {
@@ -447,8 +447,8 @@ mod tests {
             ("ca_fingerprint: abc\n", "64 hexadecimal digits"),
             ("data_dir: here\n", "absolute"),
             ("ping_interval_ms: 1\n", "out of range"),
-            ("ping_interval_ms: 9\n", "9 is out of range; use 10 to 10000"),
-            ("ping_interval_ms: 11000\n", "out of range; use 10 to 10000"),
+            ("ping_interval_ms: 9\n", "9 is out of range; use 10 to 120000"),
+            ("ping_interval_ms: 120001\n", "out of range; use 10 to 120000"),
             ("statistics_interval: 9\n", "9 is out of range; use 10 to 1800 seconds"),
             ("state_confirm_within_seconds: 9\n", "choose a period from"),
             ("state_confirm_within_seconds: 60\nfile_client: local\n", "only a master can confirm"),

@@ -13,8 +13,9 @@ use crate::upgrade::{
 };
 use saltern_modules::{Args, ArgumentError, FunctionError, FunctionResult, Program, ProgramOutput};
 use saltern_wire::JobId;
-use saltern_wire::binary::{Architecture, BinaryId, ELF_HEADER_BYTES};
+use saltern_wire::binary::{Architecture, BinaryChoice, BinaryId, ELF_HEADER_BYTES};
 use serde_json::json;
+use std::env::consts::ARCH;
 use std::fs::File;
 use std::io::Read;
 use std::ops::RangeInclusive;
@@ -24,6 +25,9 @@ use std::time::Duration;
 
 /// The version of the program that runs the job, which is also the agent's.
 const OLD_VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// The remedy for a host whose architecture has no binary in the upgrade.
+const ONE_FOR_EACH: &str = "give `saltern minion upgrade` one --binary for each architecture";
 
 /// The default of the argument `timeout`, in seconds. It is shorter than the time for which running
 /// jobs wait for an agent, so they survive a new program that hangs.
@@ -53,25 +57,25 @@ impl Engine {
     ///
     /// Fails if the call is not a job, or if any other minion keeps its old program.
     pub(super) fn upgrade(&self, args: &Args) -> FunctionResult {
-        let binary = args.required_text("sha256")?.parse::<BinaryId>().map_err(failed)?;
+        let choice = BinaryChoice::parse(args.get("sha256")).map_err(failed)?;
         let timeout_seconds = parse_timeout(args)?;
         let (Some(jid), Some(agent)) = (self.host.context.job, &self.run_context.location.masters)
         else {
             return Err(failed("agent.upgrade works only as a job; use `saltern minion upgrade`"));
         };
 
+        let binary = choice.for_host(ARCH);
         let refused = |cause: FunctionError| {
-            failed(format!(
-                "the minion keeps version {OLD_VERSION} instead of the binary {}: {cause}",
-                binary.short()
-            ))
+            let instead = binary.map(|binary| format!(" instead of the binary {}", binary.short()));
+            let instead = instead.unwrap_or_default();
+            failed(format!("the minion keeps version {OLD_VERSION}{instead}: {cause}"))
         };
 
         // Download nothing if the agent cannot upgrade, or already runs this binary.
         let can_upgrade = agent.upgrade(UpgradeRequest::Check).map_err(failed).map_err(refused)?;
         let old_sha256 = sha256_of(Path::new(OWN_PROGRAM)).map_err(failed).map_err(refused)?;
         let old = json!({ "version": OLD_VERSION, "sha256": old_sha256 });
-        if old_sha256 == binary.as_str() {
+        if binary.is_some_and(|binary| old_sha256 == binary.as_str()) {
             return Ok(json!({ "changed": false, "old": old, "new": old }).into());
         }
         if !can_upgrade {
@@ -80,10 +84,13 @@ impl Engine {
             let result = json!({ "changed": false, "old": old, "new": old, "skipped": skipped });
             return Ok(result.into());
         }
+        let binary = binary.ok_or_else(|| {
+            refused(failed(format!("the upgrade has no binary for {ARCH}; {ONE_FOR_EACH}")))
+        })?;
 
         let programs = Programs::at(&self.data_dir);
         let lock = programs.lock().map_err(failed).map_err(refused)?;
-        let begun = self.store_binary(agent, &binary, &lock).and_then(|path| {
+        let begun = self.store_binary(agent, binary, &lock).and_then(|path| {
             let version = self.version_of(&path)?;
             let installed = programs.installed().map_err(failed)?;
             let program = Replacement { sha256: binary.to_string(), installed };
@@ -128,11 +135,9 @@ impl Engine {
         let mut header = [0; ELF_HEADER_BYTES];
         File::open(&cached).and_then(|mut file| file.read_exact(&mut header)).map_err(failed)?;
         let architecture = Architecture::of_executable(&header).map_err(failed)?;
-        if architecture.as_str() != std::env::consts::ARCH {
+        if architecture.as_str() != ARCH {
             return Err(failed(format!(
-                "it is built for {architecture}, but this host is {}; upgrade each architecture \
-                 separately, with a target on the grain cpuarch",
-                std::env::consts::ARCH
+                "it is built for {architecture}, but this host is {ARCH}; {ONE_FOR_EACH}"
             )));
         }
 

@@ -634,6 +634,9 @@ async fn serve_session(
                             reconnect_window_ms: 0,
                             next_ms: 500,
                             unrestricted: Default::default(),
+                            is_overloaded: false,
+                            are_standbys_full: false,
+                            overdue: Vec::new(),
                             level: state.level,
                         }));
                     }
@@ -847,6 +850,9 @@ async fn run_fanout(
                     reconnect_window_ms: 0,
                     next_ms: 500,
                     unrestricted: Default::default(),
+                    is_overloaded: false,
+                    are_standbys_full: false,
+                    overdue: Vec::new(),
                     level,
                 })
             }

@@ -24,6 +24,7 @@ pub mod fleet;
 pub mod gaps;
 pub mod idle;
 pub mod links;
+mod meter;
 pub mod outside;
 pub mod peer;
 mod processes;

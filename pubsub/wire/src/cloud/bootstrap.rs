@@ -92,8 +92,8 @@ pub struct InstallInput {
 pub enum BootstrapError {
     /// The machine has to download its minion, but the masters have none.
     #[error(
-        "the masters have no minion binary for new machines to download; upload the static minion \
-         with `saltern minion binaries upload saltern-minion-x86_64`"
+        "the masters have no minion binary for new machines to download; upload the static minions \
+         with `saltern minion binaries upload /usr/bin/saltern-minion-*`"
     )]
     NoBinary,
     /// The minion's `master` or `master_port` is invalid. The field is the value, as JSON.

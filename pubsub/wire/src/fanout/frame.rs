@@ -447,6 +447,9 @@ mod tests {
             reconnect_window_ms: 1_000,
             next_ms: 5_000,
             unrestricted: Default::default(),
+            is_overloaded: false,
+            are_standbys_full: false,
+            overdue: Vec::new(),
             level: crate::feature_level::LEVEL,
         })
     }

@@ -104,6 +104,16 @@ pub struct Keepalive {
     /// The minions whose state runs in progress need not ask whether they are frozen.
     #[serde(default, skip_serializing_if = "Unrestricted::is_empty")]
     pub unrestricted: Unrestricted,
+    /// Whether the master falls behind with its sessions. Its minions then wait longer for replies.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_overloaded: bool,
+    /// Whether all other masters refuse new standby sessions for lack of room.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub are_standbys_full: bool,
+    /// The few attached minions that have not accepted a job in time. Each checks its session,
+    /// which may have failed silently.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub overdue: Vec<crate::Ordinal>,
 }
 
 /// A set of minions that are certainly not frozen in any way (ADR 103).

@@ -19,7 +19,7 @@ use saltern_api_types::statistics::{
     GroupStatistics, HostStatistics, HostSummary, RankBy, RankedHost, Ranking, Sparklines,
 };
 use saltern_statistics::graphs;
-use saltern_statistics::summary::{REFRESH_INTERVAL, badness};
+use saltern_statistics::summary::badness;
 use saltern_wire::target::Target;
 use saltern_wire::{MinionId, Ordinal};
 use std::collections::BTreeMap;
@@ -192,7 +192,7 @@ pub(crate) async fn refresh_summaries(api: Arc<Api>, stop: CancellationToken) {
 
         tokio::select! {
             () = stop.cancelled() => return,
-            () = api.consensus.next_period(REFRESH_INTERVAL) => {}
+            () = api.consensus.next_period(api.summaries.refresh_interval()) => {}
         }
     }
 }

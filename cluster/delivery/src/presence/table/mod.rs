@@ -8,6 +8,7 @@
 //!
 //! Departures are remembered only for accepted minions. [`PresenceTable::forget`] drops the others.
 
+use roaring::RoaringBitmap;
 use saltern_api_types::Presence as Presentness;
 use saltern_consensus::mesh::presence::{
     AttachCapacity, AttachedMinion, Departure, PresenceAck, PresenceUpdate,
@@ -32,7 +33,7 @@ pub const LOST_AFTER: Duration = Duration::from_secs(30);
 
 /// The smallest change in a minion's round-trip time, in microseconds, that is reported to peers. A
 /// busy machine alone causes this much jitter. Each report goes to every other master, and
-/// thousands of minions measure every few seconds.
+/// thousands of minions measure every minute.
 const ROUND_TRIP_NOISE_US: u64 = 2_000;
 
 /// The connection status of one minion, with the details of its session.
@@ -196,6 +197,8 @@ struct OutgoingUpdates {
     sequence: u64,
     /// Whether the peer accepted the previous update. If not, the next update is a full list.
     synced: bool,
+    /// Whether the previous update got no response.
+    is_unreachable: bool,
     /// The minions whose session at this master changed since the previous update.
     changed: BTreeSet<MinionId>,
     /// The minions that detached from this master since the previous update. The table's
@@ -214,6 +217,9 @@ pub struct PresenceTable {
     peers: BTreeMap<MasterId, Peer>,
     /// The last master, the departure time and the announced reboot of each disconnected minion.
     departures: BTreeMap<MinionId, (MasterId, LogicalTime, Option<AnnouncedReboot>)>,
+    /// The ordinals of this master's minions that a peer has reported too, and whose sessions have
+    /// not been told yet.
+    duplicates: RoaringBitmap,
     /// The rate and burst at which this master can accept more minions.
     attach_capacity: AttachCapacity,
     /// The reason why this master's kernel rejects the configured `tcp_congestion`, if it does.
@@ -230,6 +236,7 @@ impl PresenceTable {
             sessions: BTreeMap::new(),
             peers: BTreeMap::new(),
             departures: BTreeMap::new(),
+            duplicates: RoaringBitmap::new(),
             attach_capacity: AttachCapacity::default(),
             congestion_refusal: None,
         }
@@ -268,17 +275,20 @@ impl PresenceTable {
     }
 
     /// Returns the total rate and burst at which the other responsive masters can accept more
-    /// minions.
+    /// minions. They have a queue if any of them has, and are full if all of them are.
     pub fn attach_capacity_of_peers(&self, now: Duration) -> AttachCapacity {
         let capacities = self
             .peers
             .iter()
             .filter(|(id, _)| self.is_responsive(**id, now))
             .map(|(_, peer)| peer.attach_capacity);
-        capacities.fold(AttachCapacity::default(), |sum, capacity| AttachCapacity {
+        let total = capacities.reduce(|sum, capacity| AttachCapacity {
             rate: sum.rate.saturating_add(capacity.rate),
             burst: sum.burst.saturating_add(capacity.burst),
-        })
+            has_queue: sum.has_queue || capacity.has_queue,
+            is_full: sum.is_full && capacity.is_full,
+        });
+        total.unwrap_or_default()
     }
 
     /// Records that a minion has attached to this master, and returns the resulting change in the
@@ -337,6 +347,12 @@ impl PresenceTable {
     pub fn agents_elsewhere(&self, minion: &MinionId, now: Duration) -> Vec<AgentReport> {
         let responsive = self.peers.values().filter(|peer| has_recent_update(peer, now));
         responsive.filter_map(|peer| Some(peer.sessions.get(minion)?.agent.clone())).collect()
+    }
+
+    /// Returns the ordinals of this master's minions that a peer has reported too since the last
+    /// call. Stock minions are left out, because they may use several masters at once.
+    pub fn take_duplicates(&mut self) -> RoaringBitmap {
+        std::mem::take(&mut self.duplicates)
     }
 
     /// Returns whether `minion` is also attached to a responsive master with a lower id.
@@ -401,6 +417,9 @@ impl PresenceTable {
             let minion = session.minion.clone();
             let before = self.master_of(&minion);
             self.departures.remove(&minion);
+            if session.agent.stock.is_none() && self.sessions.contains_key(&minion) {
+                self.duplicates.insert(session.ordinal.0);
+            }
             if let Some(peer) = self.peers.get_mut(&from) {
                 peer.sessions.insert(minion.clone(), session.clone());
             }
@@ -467,6 +486,7 @@ impl PresenceTable {
     pub fn handle_ack(&mut self, to: MasterId, ack: Option<PresenceAck>) {
         if let Some(peer) = self.peers.get_mut(&to) {
             peer.outgoing.synced = ack == Some(PresenceAck::Taken);
+            peer.outgoing.is_unreachable = ack.is_none();
         }
     }
 
@@ -475,11 +495,13 @@ impl PresenceTable {
         self.peers.keys().copied().collect()
     }
 
-    /// Returns the other masters for which there are unsent changes.
+    /// Returns the other masters for which there are unsent changes. A master that is unreachable
+    /// is left out, because each attempt would copy the full list just while its minions arrive
+    /// here.
     pub fn peers_with_unsent_changes(&self) -> Vec<MasterId> {
         self.peers
             .iter()
-            .filter(|(_, peer)| !peer.outgoing.changed.is_empty())
+            .filter(|(_, peer)| !peer.outgoing.changed.is_empty() && !peer.outgoing.is_unreachable)
             .map(|(id, _)| *id)
             .collect()
     }
@@ -541,11 +563,6 @@ impl PresenceTable {
             ignored: session.agent.ignored.clone(),
         };
 
-        // Prefer a session at this master to any session at a peer.
-        if let Some(session) = self.sessions.get(minion) {
-            return from_session(Presentness::Connected, self.own, session);
-        }
-
         // Prefer the newest session at a responsive peer to any session at a silent one.
         let peer_sessions = self
             .peers
@@ -556,6 +573,16 @@ impl PresenceTable {
             .clone()
             .filter(|(_, peer, _)| has_recent_update(peer, now))
             .max_by_key(attach_time);
+
+        // A session at this master comes first, unless the minion has left it unnoticed. Only a
+        // stock minion uses several masters at once.
+        let is_stale = |own: &AttachedMinion| {
+            own.agent.stock.is_none()
+                && responsive.is_some_and(|(_, _, other)| other.since > own.since)
+        };
+        if let Some(session) = self.sessions.get(minion).filter(|own| !is_stale(own)) {
+            return from_session(Presentness::Connected, self.own, session);
+        }
         if let Some((id, _, session)) = responsive {
             return from_session(Presentness::Connected, id, session);
         }

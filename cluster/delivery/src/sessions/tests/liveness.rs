@@ -76,6 +76,26 @@ async fn a_lost_quorum_is_published_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_minion_that_does_not_accept_a_job_is_named_in_an_early_keepalive() {
+    let settings = Settings { keepalive_interval_ms: 3_600_000, ..Settings::default() };
+    let cluster = SessionTestCluster::with_settings(1, settings).await;
+    let (_minion, grant) = cluster.join(0, "web-1").await;
+    let mut subscriber = cluster.subscribe(0, "web-1", &grant).await;
+    let ordinal = cluster.masters[0].consensus.replica().tables().ordinal_of(&id("web-1"));
+
+    cluster.submit(0, "*", 60_000).await;
+
+    let keepalive = tokio::time::timeout(Duration::from_secs(4), async {
+        loop {
+            if let Ok(saltern_wire::fanout::Broadcast::Keepalive(next)) = subscriber.recv().await {
+                return next;
+            }
+        }
+    });
+    assert_eq!(keepalive.await.expect("a keepalive").overdue, [ordinal.expect("accepted")]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_freeze_is_published_at_once_and_spares_other_minions() {
     let settings = Settings { keepalive_interval_ms: 3_600_000, ..Settings::default() };
     let cluster = SessionTestCluster::with_settings(1, settings).await;

@@ -384,6 +384,7 @@ impl Minion {
             role,
             level: saltern_wire::feature_level::LEVEL,
             agent: Default::default(),
+            ping_interval_ms: None,
             token_proof,
         };
 

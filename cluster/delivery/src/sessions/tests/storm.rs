@@ -66,6 +66,7 @@ async fn attach_through_queue(
         role: SessionRole::default(),
         level: 1,
         agent: Default::default(),
+        ping_interval_ms: None,
         token_proof: None,
     };
 
@@ -98,6 +99,11 @@ async fn a_fleet_that_comes_at_once_gets_slots_and_no_timeouts() {
         fleet.spawn(attach_through_queue(cluster.network.clone(), Arc::clone(&clock), name));
     }
 
+    // No minion may be moved back to this master while others wait.
+    assert!(!master.sessions.are_minions_waiting());
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!(master.sessions.are_minions_waiting());
+
     let mut attached = Vec::new();
     while let Some(minion) = fleet.join_next().await {
         attached.push(minion.expect("no minion failed"));
@@ -125,6 +131,9 @@ async fn a_fleet_that_comes_at_once_gets_slots_and_no_timeouts() {
     );
     assert_eq!((queue.counts.taken, queue.counts.expired), (queue.counts.given, 0), "{queue:?}");
     assert_eq!((queue.waiting, queue.rate as u32), (0, RATE));
+
+    tokio::time::sleep(Duration::from_secs(11)).await;
+    assert!(!master.sessions.are_minions_waiting());
 }
 
 #[tokio::test(start_paused = true)]

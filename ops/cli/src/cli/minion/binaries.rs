@@ -26,14 +26,15 @@ pub enum BinariesCommand {
     /// List the minion binaries on the masters, newest first
     #[command(after_help = "Example:\n  saltern minion binaries list")]
     List,
-    /// Upload a minion binary without upgrading any minion
+    /// Upload minion binaries without upgrading any minion
     ///
-    /// Only admins can upload. The masters keep the newest eight binaries.
+    /// Only admins can upload. The masters keep the newest eight binaries of each architecture.
     #[command(after_help = "Example:\n  saltern minion binaries upload saltern-minion-x86_64 \
                             --message 'version 0.2.0'")]
     Upload {
-        /// The program saltern-minion, preferably its static build
-        file: PathBuf,
+        /// The program saltern-minion, preferably its static build; one file for each architecture
+        #[arg(required = true, value_name = "FILE")]
+        files: Vec<PathBuf>,
         /// A description of the binary, such as its version [default: the name of the file]
         #[arg(short, long, value_name = "TEXT")]
         message: Option<String>,
@@ -53,6 +54,7 @@ pub enum BinariesCommand {
 #[derive(Debug)]
 pub(super) struct LocalBinary {
     pub(super) id: BinaryId,
+    pub(super) architecture: Architecture,
     path: PathBuf,
     size: u64,
     description: String,
@@ -69,12 +71,15 @@ pub(super) async fn run(command: BinariesCommand, session: &mut Session) -> Resu
             let if_empty = "No minion binaries found. `saltern minion upgrade` uploads one.";
             session.screen.show_list(&output(&binaries), if_empty)?;
         }
-        BinariesCommand::Upload { file, message } => {
-            let binary = LocalBinary::read(&file, message)?;
-            binary.upload(session).await?;
+        BinariesCommand::Upload { files, message } => {
+            let read = |path: &PathBuf| LocalBinary::read(path, message.clone());
+            let files: Vec<LocalBinary> = files.iter().map(read).collect::<Result<_, _>>()?;
+            for file in &files {
+                file.upload(session).await?;
+            }
 
             let mut binaries = list(session).await?;
-            binaries.retain(|view| view.binary.sha256 == binary.id);
+            binaries.retain(|view| files.iter().any(|file| file.id == view.binary.sha256));
             session.screen.show(&output(&binaries))?;
         }
         BinariesCommand::Remove { sha256 } => {
@@ -108,12 +113,13 @@ impl LocalBinary {
 
         let mut header = Vec::new();
         (&file).take(ELF_HEADER_BYTES as u64).read_to_end(&mut header).map_err(unreadable)?;
-        Architecture::of_executable(&header).map_err(|error| input_error(path, &error))?;
+        let architecture =
+            Architecture::of_executable(&header).map_err(|error| input_error(path, &error))?;
         let id = BinaryId::of(header.as_slice().chain(&file)).map_err(unreadable)?;
 
         let file_name = || path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let description = truncate_audit_text(&description.unwrap_or_else(file_name));
-        Ok(Self { id, path: path.into(), size, description })
+        Ok(Self { id, architecture, path: path.into(), size, description })
     }
 
     /// Uploads the binary, and returns when a majority of the masters has it. After a transient

@@ -1,20 +1,24 @@
 //! `saltern minion upgrade`: makes minions switch to another binary, a few at a time.
 //!
-//! The command uploads the binary unless the masters have it, and then submits `agent.upgrade` as a
-//! batch with `failhard`. The cluster drives that batch, so the command only follows it. Each
-//! minion returns only after its new agent has connected, or after it has gone back to the old one.
+//! The command uploads a binary for each architecture unless the masters have it, and then submits
+//! `agent.upgrade` as a batch with `failhard`. The cluster drives that batch, so the command only
+//! follows it. Each minion returns only after its new agent has connected, or after it has gone
+//! back to the old one.
 
 use super::binaries::{self, LocalBinary};
 use crate::cli::run::run_batch;
 use crate::cli::target::TargetOptions;
 use crate::cli::{CliError, Session};
-use saltern_api_types::SubmitJobRequest;
+use saltern_api_types::endpoints::{Endpoint, ListMinions};
+use saltern_api_types::query::MinionQuery;
+use saltern_api_types::{MinionView, SubmitJobRequest};
 use saltern_ssh::login::Programs;
 use saltern_wire::batch::{Batch, BatchSize};
-use saltern_wire::binary::{Architecture, BinaryId, UPGRADE};
+use saltern_wire::binary::{Architecture, BinaryChoice, BinaryError, BinaryId, UPGRADE};
 use saltern_wire::cast;
 use saltern_wire::duration::parse as parse_duration;
 use saltern_wire::target::Target;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -32,7 +36,7 @@ const RETURN_MARGIN: Duration = Duration::from_secs(60);
 Examples:
   saltern minion upgrade web-a
   saltern minion upgrade '*' --batch 5% --batch-wait 1m
-  saltern minion upgrade -G cpuarch:x86_64 --binary saltern-minion-x86_64
+  saltern minion upgrade '*' --binary saltern-minion-x86_64 --binary saltern-minion-aarch64
 
 Exit codes:
   0   all minions run the binary, except for hosts that are attached over SSH
@@ -44,12 +48,14 @@ pub struct UpgradeArguments {
     /// expression
     #[arg(value_name = "TARGET")]
     expression: String,
-    /// The minion binary to upgrade to [default: saltern-minion-x86_64, beside this program]
+    /// The minion binary to upgrade to; repeat for each architecture [default: the static minions
+    /// beside this program]
     #[arg(long, value_name = "FILE")]
-    binary: Option<PathBuf>,
-    /// Upgrade to a binary that is already on the masters; see `saltern minion binaries list`
+    binary: Vec<PathBuf>,
+    /// Upgrade to a binary that is already on the masters; repeat for each architecture; see
+    /// `saltern minion binaries list`
     #[arg(long, value_name = "HASH", conflicts_with = "binary")]
-    sha256: Option<BinaryId>,
+    sha256: Vec<BinaryId>,
     /// Upgrade this many minions at a time: a number, or a percentage
     #[arg(short, long, value_name = "N|N%", default_value = "10%", visible_alias = "batch-size")]
     batch: BatchSize,
@@ -84,21 +90,31 @@ pub(super) async fn run(
     session: &mut Session,
 ) -> Result<u8, CliError> {
     let target = arguments.target.target(arguments.expression.clone())?;
-    let id = match (&arguments.sha256, &arguments.binary) {
-        (Some(id), _) => id.clone(),
-        (None, Some(path)) => provide(LocalBinary::read(path, None)?, session).await?,
-        (None, None) => provide(bundled_binary()?, session).await?,
+    let binaries = if arguments.sha256.is_empty() {
+        let files = if arguments.binary.is_empty() {
+            bundled_binaries(&target, session).await?
+        } else {
+            let read = |path: &PathBuf| LocalBinary::read(path, None);
+            arguments.binary.iter().map(read).collect::<Result<_, _>>()?
+        };
+        provide(&files, session).await?
+    } else {
+        find_uploaded(&arguments.sha256, session).await?
     };
 
     let timeout = arguments.connect_timeout + RETURN_MARGIN;
-    run_batch(arguments.to_request(target, &id), arguments.no_wait, timeout, session).await
+    run_batch(arguments.to_request(target, &binaries), arguments.no_wait, timeout, session).await
 }
 
 impl UpgradeArguments {
-    /// Builds the job that upgrades `target` to the binary `id`.
-    fn to_request(&self, target: Target, id: &BinaryId) -> SubmitJobRequest {
+    /// Builds the job that upgrades `target` to `binaries`.
+    fn to_request(&self, target: Target, binaries: &BinaryChoice) -> SubmitJobRequest {
+        let sha256 = match binaries {
+            BinaryChoice::One(id) => id.to_string(),
+            BinaryChoice::ByArchitecture(_) => serde_json::json!(binaries).to_string(),
+        };
         let words =
-            vec![format!("sha256={id}"), format!("timeout={}", self.connect_timeout.as_secs())];
+            vec![format!("sha256={sha256}"), format!("timeout={}", self.connect_timeout.as_secs())];
         let batch = Batch {
             size: self.batch,
             wait_ms: self.batch_wait.map_or(0, cast::millis),
@@ -114,31 +130,89 @@ impl UpgradeArguments {
     }
 }
 
-/// Returns the static minion that is installed beside this program, and so has its version.
-fn bundled_binary() -> Result<LocalBinary, CliError> {
-    let architecture = Architecture::X86_64.as_str();
-    let programs =
-        Programs::beside_current().map_err(|error| CliError::Usage(error.to_string()))?;
-    let Some(path) = programs.minion(architecture) else {
-        return Err(CliError::Usage(format!(
-            "the static minion saltern-minion-{architecture} is not installed beside this \
-             program; name a minion binary with --binary"
-        )));
-    };
-    LocalBinary::read(path, Some(format!("version {}", env!("CARGO_PKG_VERSION"))))
-}
-
-/// Uploads `binary` unless a master has it already, and returns its SHA-256.
-async fn provide(binary: LocalBinary, session: &mut Session) -> Result<BinaryId, CliError> {
-    let uploaded = binaries::list(session).await?;
-    let is_stored =
-        uploaded.iter().any(|view| view.binary.sha256 == binary.id && !view.masters.is_empty());
-    if !is_stored {
-        binary.upload(session).await?;
-        session.screen.note(&format!("Uploaded minion binary {}.", binary.id))?;
+/// Returns the static minions that are installed beside this program, and so have its version, for
+/// the architectures of the minions that `target` selects.
+///
+/// Fails if one of them is not installed.
+async fn bundled_binaries(
+    target: &Target,
+    session: &mut Session,
+) -> Result<Vec<LocalBinary>, CliError> {
+    let query = MinionQuery { grains: Some("cpuarch".into()), ..MinionQuery::of(target.clone()) };
+    let minions = session.client.send(ListMinions.query(&query)).await?.value.minions;
+    let architecture_of =
+        |minion: &MinionView| minion.grains.as_ref()?.get("cpuarch")?.as_str()?.parse().ok();
+    let mut needed: BTreeSet<Architecture> = minions.iter().filter_map(architecture_of).collect();
+    if needed.is_empty() {
+        needed.insert(Architecture::X86_64);
     }
 
-    Ok(binary.id)
+    let programs =
+        Programs::beside_current().map_err(|error| CliError::Usage(error.to_string()))?;
+    let mut binaries = Vec::new();
+    for architecture in needed {
+        let Some(path) = programs.minion(architecture.as_str()) else {
+            return Err(CliError::Usage(format!(
+                "the static minion saltern-minion-{architecture} is not installed beside this \
+                 program; name a minion binary for each architecture with --binary"
+            )));
+        };
+        let description = format!("version {}", env!("CARGO_PKG_VERSION"));
+        binaries.push(LocalBinary::read(path, Some(description))?);
+    }
+    Ok(binaries)
+}
+
+/// Uploads each of `files` unless a master has it already, and returns them as an argument.
+async fn provide(files: &[LocalBinary], session: &mut Session) -> Result<BinaryChoice, CliError> {
+    let choice = choice_of(files.iter().map(|file| (file.architecture, file.id.clone())))?;
+
+    let uploaded = binaries::list(session).await?;
+    for file in files {
+        let is_stored =
+            uploaded.iter().any(|view| view.binary.sha256 == file.id && !view.masters.is_empty());
+        if !is_stored {
+            file.upload(session).await?;
+            session.screen.note(&format!("Uploaded minion binary {}.", file.id))?;
+        }
+    }
+    Ok(choice)
+}
+
+/// Looks up the architectures of the uploaded binaries `ids`, and returns them as an argument.
+async fn find_uploaded(ids: &[BinaryId], session: &mut Session) -> Result<BinaryChoice, CliError> {
+    if let [id] = ids {
+        return Ok(BinaryChoice::One(id.clone()));
+    }
+
+    let uploaded = binaries::list(session).await?;
+    let mut found = Vec::new();
+    for id in ids {
+        let Some(view) = uploaded.iter().find(|view| view.binary.sha256 == *id) else {
+            return Err(CliError::Usage(BinaryError::NotFound(id.clone()).to_string()));
+        };
+        found.push((view.binary.architecture, id.clone()));
+    }
+    choice_of(found)
+}
+
+/// Returns the argument that names `binaries`. Fails if two of them have the same architecture.
+fn choice_of(
+    binaries: impl IntoIterator<Item = (Architecture, BinaryId)>,
+) -> Result<BinaryChoice, CliError> {
+    let mut by_architecture = BTreeMap::new();
+    for (architecture, id) in binaries {
+        if by_architecture.insert(architecture, id).is_some() {
+            return Err(CliError::Usage(format!(
+                "two of the binaries are built for {architecture}; name one for each architecture"
+            )));
+        }
+    }
+
+    Ok(match by_architecture.first_key_value() {
+        Some((_, id)) if by_architecture.len() == 1 => BinaryChoice::One(id.clone()),
+        Some(_) | None => BinaryChoice::ByArchitecture(by_architecture),
+    })
 }
 
 fn parse_connect_timeout(text: &str) -> Result<Duration, String> {
@@ -154,6 +228,7 @@ fn parse_connect_timeout(text: &str) -> Result<Duration, String> {
 mod tests {
     use super::*;
     use clap::Parser;
+    use saltern_wire::function::Invocation;
 
     #[derive(Debug, Parser)]
     struct CommandLine {
@@ -171,7 +246,7 @@ mod tests {
         let target = arguments.target.target("web-*".into()).unwrap();
         let id = BinaryId::of(&b"binary"[..]).unwrap();
 
-        let request = arguments.to_request(target, &id);
+        let request = arguments.to_request(target, &BinaryChoice::One(id.clone()));
 
         let size = "10%".parse().unwrap();
         assert_eq!(
@@ -179,6 +254,23 @@ mod tests {
             Some(Batch { size, wait_ms: 5_000, failhard: true, minions_min: 0 })
         );
         assert_eq!(request.raw_arguments, [format!("sha256={id}"), "timeout=120".into()]);
+    }
+
+    #[test]
+    fn binaries_for_two_architectures_reach_the_masters_as_a_mapping() {
+        let id = |content: &[u8]| BinaryId::of(content).unwrap();
+        let both = [(Architecture::X86_64, id(b"a")), (Architecture::Aarch64, id(b"b"))];
+        let choice = choice_of(both).unwrap();
+
+        let request = parse("upgrade *").unwrap().to_request(Target::glob("*"), &choice);
+
+        let call = Invocation::from_words(UPGRADE, &request.raw_arguments).unwrap();
+        assert_eq!(BinaryChoice::needed_by(&call), Ok(Some(choice)));
+
+        let twice = choice_of([(Architecture::X86_64, id(b"a")), (Architecture::X86_64, id(b"b"))]);
+        assert!(
+            twice.unwrap_err().to_string().contains("two of the binaries are built for x86_64")
+        );
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Tests the Debian packages and their repository.
 
-use super::{Scratch, VERSION, installed};
+use super::{EMULATOR, Scratch, VERSION, installed};
 
 /// The command that runs dpkg on the test's root. The scripts of the packages use the programs of
 /// this machine, and dpkg tells them the root.
@@ -48,6 +48,17 @@ fn packages_install_and_keep_their_data_until_the_purge() {
     scratch.run(&format!("{DPKG} --purge saltern-master saltern-minion"));
     assert_eq!(data.map(|path| scratch.path(path).exists()), [false; 3]);
     assert!(scratch.path("root/var/backups/saltern/backup").exists());
+}
+
+#[test]
+fn apt_finds_the_minion_for_arm64() {
+    let scratch = Scratch::new();
+    let for_arm = "apt-get -o APT::Architecture=arm64 -o APT::Architectures=arm64";
+
+    scratch.run(&download("saltern-minion").replace("apt-get", for_arm));
+    scratch.run(&format!("dpkg-deb --extract saltern-minion_{VERSION}_arm64.deb root"));
+
+    assert!(scratch.run(&format!("{EMULATOR} root/usr/bin/saltern-minion -V")).ends_with(VERSION));
 }
 
 #[test]

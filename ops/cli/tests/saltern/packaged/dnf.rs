@@ -1,6 +1,6 @@
 //! Tests the RPM packages and their repository, with Debian's builds of rpm and dnf.
 
-use super::{Scratch, VERSION, installed};
+use super::{EMULATOR, Scratch, VERSION, installed};
 
 /// The command that runs rpm on the test's root.
 const RPM: &str = "rpm --root $PWD/root";
@@ -59,8 +59,9 @@ fn packages_pass_rpmlint() {
 #[test]
 fn rpm_installs_the_packages_into_an_empty_root() {
     let scratch = Scratch::new();
-    scratch
-        .run(&format!("{RPM} --install --nodeps --noscripts release/rpm/packages/*-{VERSION}-*"));
+    scratch.run(&format!(
+        "{RPM} --install --nodeps --noscripts release/rpm/packages/*-{VERSION}-*.x86_64.rpm"
+    ));
 
     installed::check_files(&scratch, "usr/lib/systemd/system");
     let pam = scratch.run("cat root/etc/pam.d/saltern");
@@ -70,7 +71,7 @@ fn rpm_installs_the_packages_into_an_empty_root() {
 #[test]
 fn the_minion_needs_only_a_shell_and_an_old_rpm() {
     let scratch = Scratch::new();
-    let query = format!("{RPM} --query release/rpm/packages/saltern-minion-{VERSION}-*.rpm");
+    let query = format!("{RPM} --query release/rpm/packages/saltern-minion-{VERSION}-*.x86_64.rpm");
 
     let requirements = scratch.run(&format!("{query} --qf '[%{{REQUIRENAME}}\\n]' | uniq | xargs"));
     assert_eq!(
@@ -80,6 +81,20 @@ fn the_minion_needs_only_a_shell_and_an_old_rpm() {
     );
     let signature = scratch.run(&format!("{query} --qf '%{{SIGPGP:pgpsig}}'"));
     assert!(signature.starts_with("RSA/SHA256"), "{signature}");
+}
+
+#[test]
+fn dnf_finds_the_minion_for_aarch64() {
+    let scratch = Scratch::new();
+    install_base_system(&scratch);
+
+    let found = scratch.run(&dnf("--forcearch aarch64 repoquery --qf %{name}.%{arch} 'saltern*'"));
+    scratch.run(&format!(
+        "{RPM} --install --ignorearch --nodeps --noscripts release/rpm/packages/*.aarch64.rpm"
+    ));
+
+    assert!(found.contains("saltern-minion.aarch64"), "{found}");
+    assert!(scratch.run(&format!("{EMULATOR} root/usr/bin/saltern-minion -V")).ends_with(VERSION));
 }
 
 #[test]

@@ -63,7 +63,9 @@ fn the_signed_checksums_cover_the_files() {
         sha256sum --check SHA256SUMS",
     );
 
-    for name in ["saltern-minion-x86_64", "Containerfile", "saltern.cdx.json", ".deb", ".rpm"] {
+    for name in
+        ["minion-x86_64", "minion-aarch64", "Containerfile", "saltern.cdx.json", ".deb", ".rpm"]
+    {
         assert!(checked.contains(&format!("{name}: OK")), "{checked}");
     }
     assert!(scratch.path("release/docs/how-to/install.html").exists());
@@ -81,6 +83,7 @@ fn the_bill_of_materials_lists_what_the_programs_contain() {
         ("saltern-master", "RocksDB", "glibc"),
         ("saltern-master", "OpenSSL", "proptest"),
         ("saltern-minion-x86_64", "glibc", "OpenSSL"),
+        ("saltern-minion-aarch64", "glibc", "OpenSSL"),
         ("saltern", "clap", "RocksDB"),
     ] {
         let listed = contents(&bill, program);

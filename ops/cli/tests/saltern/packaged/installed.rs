@@ -1,6 +1,6 @@
 //! Checks a root directory into which the three packages have been installed, in either format.
 
-use super::{Scratch, VERSION};
+use super::{EMULATOR, Scratch, VERSION};
 
 /// A sample of each kind of file that is not a program.
 const FILES: [&str; 17] = [
@@ -34,11 +34,15 @@ pub(super) fn check_files(scratch: &Scratch, units: &str) {
 
     // Salt's names are not among these, so Salt's own packages can be installed too.
     let programs = scratch.run("ls root/usr/bin | xargs");
-    let expected = "saltern saltern-master saltern-minion saltern-minion-x86_64 saltern-swarm";
+    let expected = "saltern saltern-master saltern-minion saltern-minion-aarch64 \
+                    saltern-minion-x86_64 saltern-swarm";
     assert_eq!(programs, expected);
     for program in programs.split(' ') {
         assert_eq!(mode_and_owner(scratch, &format!("usr/bin/{program}")), "755 0");
-        assert!(scratch.run(&format!("root/usr/bin/{program} --version")).ends_with(VERSION));
+        let emulator = if program.ends_with("aarch64") { EMULATOR } else { "" };
+        assert!(
+            scratch.run(&format!("{emulator} root/usr/bin/{program} --version")).ends_with(VERSION)
+        );
     }
 
     for name in ["salt", "salt-key", "salt-run", "salt-call", "salt-cp", "salt-ssh", "salt-cloud"] {

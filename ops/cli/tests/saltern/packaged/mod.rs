@@ -15,6 +15,9 @@ use std::process::Output;
 /// The version of the release.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
+/// The command that runs a program for aarch64.
+const EMULATOR: &str = "${XDG_CACHE_HOME:-$HOME/.cache}/saltern/qemu/usr/bin/qemu-aarch64-static";
+
 /// A temporary directory with a copy of the release in `release`, and an empty directory `root`.
 struct Scratch(tempfile::TempDir);
 

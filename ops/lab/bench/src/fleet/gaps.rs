@@ -10,7 +10,7 @@
 //! and a later one, and runs neither twice.
 
 use super::testbed::{FLEET_TIMEOUT, MASTERS, MinionMove, Testbed};
-use super::{Arguments, black_hole};
+use super::{Arguments, black_hole, work};
 use anyhow::{Context, ensure};
 use saltern_api_types::endpoints::{ChangeMember, Endpoint};
 use saltern_api_types::member::{MemberChange, MemberRequest};
@@ -159,6 +159,34 @@ pub async fn measure(
         arguments.print_figure("drain_s", percentile(drain_times, 50), "s", affected_count);
     }
 
+    Ok(())
+}
+
+/// Kills the master with the most minions, sends a `test.ping` to all minions at once, and prints
+/// the longest time from the kill until every return was committed.
+///
+/// Fails if a minion does not return.
+pub async fn ping_after_kill(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
+    let mut times = Vec::new();
+    for round in 1..=arguments.rounds() {
+        testbed.rebalance().await?;
+        let stats = testbed.swarm.figures().await?;
+        let busiest = stats.masters.iter().max_by_key(|(_, count)| **count);
+        let (name, _) = busiest.context("no minion is attached")?;
+        let victim = testbed.number_of(name)?;
+        eprintln!("… test.ping after a kill of {name}, round {round}");
+
+        let began = testbed.clock.monotonic();
+        inject_fault(testbed, Fault::Kill, victim).await?;
+        let mut client = testbed.client();
+        let jid = jobs::submit(&mut client, &jobs::for_all("test.ping", &[])).await?.jid;
+        work::wait_until_done(&mut client, jid).await?;
+        times.push(testbed.clock.monotonic().saturating_sub(began).as_secs_f64());
+
+        undo_fault(testbed, Fault::Kill, victim).await?;
+    }
+
+    arguments.print_figure("ping_after_kill_s_max", percentile(times, 100), "s", testbed.minions);
     Ok(())
 }
 

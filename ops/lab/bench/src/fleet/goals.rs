@@ -19,11 +19,18 @@ const THIRD_OF_FLEET: usize = 1_800;
 /// The number of minions in a full-size fleet.
 const FULL_FLEET: usize = 6_000;
 
+/// The number of minions in the largest fleets of Salt that are known.
+const LARGEST_FLEET: usize = 15_000;
+
 /// The number of minions in the small workload, which is as many as stock Salt can run on one
 /// machine.
 const SMALL_FLEET: usize = 25;
 
-const LIMITS: [Limit; 26] = [
+/// The goals. Of several for one measurement, the first that applies counts.
+const LIMITS: [Limit; 29] = [
+    Limit("enrol_all_s", LimitKind::AtMost, 180.0, LARGEST_FLEET),
+    Limit("ping_fleet_s_p99", LimitKind::AtMost, 10.0, LARGEST_FLEET),
+    Limit("idle_masters_cpu_percent", LimitKind::AtMost, 15.0, FULL_FLEET),
     Limit("kib_per_minion", LimitKind::AtMost, 64.0, FULL_FLEET),
     Limit("ping_fleet_s_p99", LimitKind::AtMost, 2.0, FULL_FLEET),
     Limit("ping_elections", LimitKind::AtMost, 0.0, FULL_FLEET),

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   testbed    ── three masters and a swarm of minions
-//!   work       ── pings, publishes, jobs and returns
+//!   work       ── an idle fleet, pings, publishes, jobs and returns
 //!   gaps       ── masters that are killed, frozen, cut off or drained
 //!   black_hole ── cuts a master off without closing its connections
 //!   small      ── a few real minion processes, driven through the command line
@@ -35,11 +35,13 @@ use super::Output;
 use super::figure::Figure;
 use gaps::Fault;
 use std::path::PathBuf;
-use testbed::Testbed;
+use testbed::{Enrolment, Testbed};
 
 /// One of the measurements of the fleet benchmark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Part {
+    /// What an idle fleet with statistics costs the masters
+    Idle,
     /// The memory that masters use for each idle minion
     Memory,
     /// The time for the whole fleet to attach at once
@@ -50,6 +52,8 @@ pub enum Part {
     Publish,
     /// Jobs per second, to one minion and to all minions
     Jobs,
+    /// The time of a test.ping to all minions that is sent just after a master was killed
+    PingAfterKill,
     /// Minion failover when a master is killed
     Kill,
     /// Minion failover when a master is frozen (SIGSTOP)
@@ -69,12 +73,14 @@ pub enum Part {
 }
 
 /// All measurements of the fleet benchmark, in the order in which they are taken.
-const ALL_PARTS: [Part; 13] = [
+const ALL_PARTS: [Part; 15] = [
+    Part::Idle,
     Part::Memory,
     Part::Attach,
     Part::Ping,
     Part::Publish,
     Part::Jobs,
+    Part::PingAfterKill,
     Part::Kill,
     Part::Stop,
     Part::Blackhole,
@@ -191,7 +197,14 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
 
 /// Takes the selected measurements that need the large swarm of simulated minions.
 async fn measure_with_swarm(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
+    let Enrolment { time, moves } = testbed.enrolment;
+    arguments.print_figure("enrol_all_s", time.as_secs_f64(), "s", testbed.minions);
+    arguments.print_figure("enrol_moves", moves as f64, "moves", testbed.minions);
     work::memory_per_new_minion(arguments, testbed).await?;
+
+    if arguments.wants(Part::Idle) {
+        work::idle(arguments, testbed).await?;
+    }
     if arguments.wants(Part::Memory) {
         work::memory(arguments, testbed).await?;
     }
@@ -207,6 +220,10 @@ async fn measure_with_swarm(arguments: &Arguments, testbed: &mut Testbed) -> any
     if arguments.wants(Part::Jobs) {
         work::jobs_to_one(arguments, testbed).await?;
         work::jobs_to_all(arguments, testbed).await?;
+    }
+
+    if arguments.wants(Part::PingAfterKill) {
+        gaps::ping_after_kill(arguments, testbed).await?;
     }
 
     // Measure how long minions are without a master after each kind of fault.

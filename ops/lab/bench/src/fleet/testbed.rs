@@ -30,7 +30,7 @@ pub const STATISTICS_OFF: &str = "statistics: false\n";
 
 /// The number of new minions that are started per second. The rate is limited because each new
 /// minion costs the masters several log entries and two handshakes.
-const NEW_MINIONS_PER_SECOND: usize = 100;
+const NEW_MINIONS_PER_SECOND: usize = 200;
 
 /// The pause between two requests to accept all pending keys.
 const ACCEPT_INTERVAL: Duration = Duration::from_secs(1);
@@ -77,11 +77,22 @@ pub struct Testbed {
     pub clock: SystemClock,
     /// The total memory of the masters before any minion existed, in KiB.
     pub masters_alone_kib: u64,
+    /// The course of the minions' first connection.
+    pub enrolment: Enrolment,
     /// The master to which each minion is attached, by minion id, according to the minions' events
     /// read so far.
     current_masters: BTreeMap<String, Option<String>>,
     /// The settings with which the swarm was started.
     swarm_plan: SwarmPlan,
+}
+
+/// The course of the first connection of a fleet whose keys are all new.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Enrolment {
+    /// The time from the start of the swarm until every minion was attached.
+    pub time: Duration,
+    /// The number of times that a minion attached again meanwhile.
+    pub moves: usize,
 }
 
 /// An event in which a minion attached to a master or lost its master.
@@ -153,36 +164,48 @@ impl Testbed {
             per_second: layout.new_minions_per_second,
         };
 
-        // Start the minions gradually, and keep accepting their keys until all are attached.
         eprintln!("… starting a swarm of {minions}, whose keys are accepted as they come");
-        let mut swarm = Swarm::start(&swarm_plan)?;
-        let clock = SystemClock::new();
-        let mut most_ready = 0;
+        let mut testbed = Self {
+            cluster,
+            swarm: Swarm::start(&swarm_plan)?,
+            minions,
+            clock: SystemClock::new(),
+            masters_alone_kib,
+            enrolment: Enrolment::default(),
+            current_masters: BTreeMap::new(),
+            swarm_plan,
+        };
+        testbed.enrolment = testbed.enrol().await?;
+        eprintln!("… all minions are attached after {} s", testbed.enrolment.time.as_secs());
+        Ok(testbed)
+    }
+
+    /// Keeps accepting keys until all minions are attached. It follows the minions' events, because
+    /// the swarm takes no command until it has started the last minion.
+    async fn enrol(&mut self) -> anyhow::Result<Enrolment> {
+        let mut moves = 0;
+        let mut most_attached = 0;
         let mut deadline = FLEET_TIMEOUT;
         loop {
-            let stats = swarm.figures().await?;
-            if stats.ready == minions {
-                break;
+            moves += self.take_moves().iter().filter(|moved| moved.master.is_some()).count();
+            let attached = self.current_masters.values().flatten().count();
+            let now = self.clock.monotonic();
+            if attached == self.minions {
+                return Ok(Enrolment { time: now, moves: moves - attached });
             }
 
-            if stats.pending > 0
-                && let Err(error) = cluster.accept_all(0).await
-            {
+            if let Err(error) = self.cluster.accept_all(0).await {
                 // The masters may briefly have no quorum. Retry later, as an operator would.
                 eprintln!("… {error}");
             }
 
-            if stats.ready > most_ready {
-                most_ready = stats.ready;
-                deadline = clock.monotonic() + FLEET_TIMEOUT;
+            if attached > most_attached {
+                most_attached = attached;
+                deadline = now + FLEET_TIMEOUT;
             }
-            ensure!(clock.monotonic() < deadline, "{} of {minions} minions work", stats.ready);
+            ensure!(now < deadline, "{attached} of {} minions work", self.minions);
             tokio::time::sleep(ACCEPT_INTERVAL).await;
         }
-        eprintln!("… all minions are attached after {} s", clock.monotonic().as_secs());
-
-        let current_masters = BTreeMap::new();
-        Ok(Self { cluster, swarm, minions, clock, masters_alone_kib, current_masters, swarm_plan })
     }
 
     /// Starts the minions again with `extra` as the extra lines of their configuration, and waits

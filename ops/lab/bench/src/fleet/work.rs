@@ -6,6 +6,7 @@
 
 use super::Arguments;
 use super::testbed::{FLEET_TIMEOUT, MASTERS, Testbed};
+use crate::meter;
 use anyhow::{Context, bail, ensure};
 use saltern_api_types::endpoints::{Endpoint, ListJobs};
 use saltern_api_types::query::JobListQuery;
@@ -28,6 +29,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The time for which the fleet is left idle before its memory is read.
 const IDLE_TIME: Duration = Duration::from_secs(5);
+
+/// The time after which a new fleet has reported its grains and packages, and has sent its first
+/// pings and statistics, which are closer together than the later ones.
+const IDLE_WARM_UP: Duration = Duration::from_secs(60);
+
+/// The time for which an idle fleet is watched. It is twice the default interval of statistics.
+const IDLE_WINDOW: Duration = Duration::from_secs(120);
 
 /// The number of clients that submit jobs concurrently.
 const SUBMITTERS: usize = 16;
@@ -149,6 +157,35 @@ pub async fn memory_per_new_minion(
     let stats = testbed.swarm.figures().await?;
     let swarm_kib_each = stats.resident_kib as f64 / testbed.minions as f64;
     arguments.print_figure("swarm_kib_per_minion", swarm_kib_each, "KiB", testbed.minions);
+    Ok(())
+}
+
+/// Prints what all three masters together use while no job runs, and how many minions change their
+/// master meanwhile.
+///
+/// Fails if the swarm does not respond.
+pub async fn idle(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
+    eprintln!("… {} idle minions", testbed.minions);
+    tokio::time::sleep(IDLE_WARM_UP).await;
+    testbed.take_moves();
+
+    let window = if arguments.quick { IDLE_WINDOW / 2 } else { IDLE_WINDOW };
+    let swarm_us = testbed.swarm.figures().await?.processor_us;
+    let wait = async {
+        tokio::time::sleep(window).await;
+        Ok(())
+    };
+    let ((), cost) = meter::measure(&testbed.cluster, wait).await?;
+    let swarm_us = testbed.swarm.figures().await?.processor_us.saturating_sub(swarm_us);
+    let moves = testbed.take_moves().iter().filter(|moved| moved.master.is_some()).count();
+
+    let percent = |cpu_ms: f64| cpu_ms / cost.seconds / 10.0;
+    let print = |name, value, unit| arguments.print_figure(name, value, unit, testbed.minions);
+    print("idle_masters_cpu_percent", percent(cost.cpu_ms.max(cost.cpu_by_ticks_ms)), "%");
+    print("idle_masters_written_kib_per_s", cost.written_kib / cost.seconds, "KiB/s");
+    print("idle_master_mib", cost.peak_mib.iter().copied().fold(0.0, f64::max), "MiB");
+    print("idle_swarm_cpu_percent", percent(swarm_us as f64 / 1e3), "%");
+    print("idle_moves", moves as f64, "moves");
     Ok(())
 }
 
@@ -276,7 +313,7 @@ fn print_round_times(wall_times: &[f64]) {
 
 /// Waits until the job `jid`, which must be the newest job, is done. Fails on a timeout, or if a
 /// minion did not return. The error then names the first such minion and the reason.
-async fn wait_until_done(client: &mut Client, jid: JobId) -> anyhow::Result<()> {
+pub(super) async fn wait_until_done(client: &mut Client, jid: JobId) -> anyhow::Result<()> {
     let mut wait = Wait::new(format!("{jid} is done")).within(FLEET_TIMEOUT).every(POLL_INTERVAL);
     let job = loop {
         let query = JobListQuery { limit: Some(1), ..JobListQuery::default() };

@@ -3,11 +3,11 @@
 //! Each size of fleet gets a new cluster. The first highstate creates all files, and the following
 //! ones change nothing. A figure counts only if the command printed every state of every host.
 
-use super::meter::{self, Cost};
 use super::tree::{self, Assignment, ROLES, STATES_PER_ROLE};
 use super::{Directories, SwarmArguments, saltern};
 use crate::figure::{Figure, LimitKind};
 use crate::fleet::testbed::Testbed;
+use crate::meter::{self, Cost};
 use anyhow::{Context, ensure};
 use saltern_fleet::bring_up::Cluster;
 use saltern_wire::Map;
@@ -22,17 +22,6 @@ const RUNS_MIN: usize = 300;
 /// The size of the fleet for which the goal for memory was set.
 const MEMORY_GOAL_MINIONS: usize = 800;
 
-/// The masters' configuration for `--low-upkeep`.
-const LOW_UPKEEP_MASTER: &str = "keepalive_interval_ms: 60000\n";
-
-/// The minions' configuration for `--low-upkeep`. Pings cannot be made rarer than this.
-const LOW_UPKEEP_MINION: &str = "\
-statistics: false
-ping_interval_ms: 10000
-ping_timeout_ms: 20000
-keepalive_silence_ms_max: 180000
-";
-
 /// The command-line arguments of `ops/bench highstate`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Arguments {
@@ -46,10 +35,6 @@ pub struct Arguments {
     /// Time for which the idle fleet is measured, in seconds
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=3600))]
     idle_seconds: u64,
-    /// Turn off statistics, and make pings and keepalives rare, so that they do not hide the cost
-    /// of the highstate
-    #[arg(long)]
-    low_upkeep: bool,
     #[command(flatten)]
     swarm: SwarmArguments,
 }
@@ -81,12 +66,7 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
 
 async fn measure_fleet(arguments: &Arguments, minions: usize) -> anyhow::Result<()> {
     let dirs = Directories::new(&arguments.swarm)?;
-    let mut layout = dirs.layout(minions);
-    if arguments.low_upkeep {
-        layout.master_extra = LOW_UPKEEP_MASTER;
-        layout.minion_extra = LOW_UPKEEP_MINION;
-    }
-    let mut testbed = Testbed::start(layout).await?;
+    let mut testbed = Testbed::start(dirs.layout(minions)).await?;
     tree::publish(&testbed.cluster, dirs.masters.path(), Assignment::All)?;
     let figure = |name: &str, value: f64, unit| {
         Figure::new(format!("{name}_{minions}"), value, unit).with_minions(minions)

@@ -7,12 +7,10 @@
 //!   preview   ── `saltern plan --branch` for a large fleet
 //!   packages  ── searches in the inventory of packages, and its daily cost
 //!   tree      ── the states and pillar that highstate and preview use
-//!   meter     ── the resources that the masters and their workers use
 //! ```
 
 pub mod highstate;
 pub mod history;
-mod meter;
 pub mod packages;
 pub mod preview;
 mod tree;

@@ -5,9 +5,10 @@
 //! counts only if the preview names exactly the hosts with that role, and shows the line.
 
 use super::tree::{self, Assignment, ROLES};
-use super::{Directories, SwarmArguments, meter, saltern, stop_swarm};
+use super::{Directories, SwarmArguments, saltern, stop_swarm};
 use crate::figure::{Figure, LimitKind};
 use crate::fleet::testbed::{Layout, STATISTICS_OFF, Testbed};
+use crate::meter;
 use anyhow::{bail, ensure};
 use saltern_api_types::MinionView;
 use saltern_api_types::endpoints::ShowMinion;

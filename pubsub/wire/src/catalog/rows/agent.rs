@@ -5,7 +5,7 @@ use crate::parameters;
 
 pub(super) const ROWS: &[Entry] = &[Entry {
     name: "agent.upgrade",
-    parameters: parameters!("sha256, timeout=45"),
+    parameters: parameters!("sha256: any, timeout=45"),
     runner: Runner::Engine,
     flags: &[Flag::NeedsRevisions],
 }];
