@@ -38,6 +38,7 @@ use serde::{Deserialize, Serialize};
 
 /// A message from a minion to a master within a session.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "a session holds only a few messages at a time")]
 pub enum ToMaster {
     /// The first message of a session, which describes the minion.
     Attach(Attach),
@@ -99,6 +100,7 @@ impl Encoded for ToMaster {
 /// Each is encoded like the [`ToMaster`] of the same name, because a key can be accepted while a
 /// message is on its way. Any other message fails to decode at its name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "a session holds only a few messages at a time")]
 pub enum StrangerMessage {
     /// The same as [`ToMaster::Attach`].
     Attach(Attach),
