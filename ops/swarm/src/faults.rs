@@ -6,8 +6,11 @@
 //!
 //! Real minions each have a processor for the handshake, but the minions of a worker share one or
 //! two. If they all connected at once, each would be so slow that its master would time it out, and
-//! they would retry forever. So only [`DIAL_SLOTS`] minions of a worker connect at a time. The
-//! others queue, and their waiting time does not count as a failure of the master.
+//! they would retry forever. So only [`DIAL_SLOTS`] minions of a worker connect to one address at a
+//! time. The others queue, and their waiting time does not count as a failure of the master.
+//!
+//! A silent master must cost a simulated minion no more time than a real one. So each address has
+//! its own queue, and all who wait in it fail with the first handshake that times out.
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -17,15 +20,16 @@ use saltern_wire::io::{
     Address, Capability, Fanout, Link, LinkReceiver, LinkSender, Listener, Transport,
     TransportError, TransportStatus,
 };
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
-/// The number of minions of one worker process that may connect to masters at the same time. This
-/// many keep the process busy even at a network latency of a third of a second, and a slow
-/// processor still finishes their handshakes within a second.
-const DIAL_SLOTS: usize = 64;
+/// The number of minions of one worker process that may connect to one address at the same time.
+/// With three masters, this many keep the process busy even at a network latency of a third of a
+/// second, and a slow processor still finishes their handshakes within about a second.
+const DIAL_SLOTS: usize = 24;
 
 /// The longest time for which a minion may hold one of the limited permits to connect to a master.
 /// The limit is needed because the minion or its master may be frozen during the handshake.
@@ -77,46 +81,36 @@ pub async fn poll_unless_frozen(
     }
 }
 
-/// The counters of the connection attempts of one worker's minions, and the semaphore that limits
+/// The counters of the connection attempts of one worker's minions, and the queues that limit
 /// concurrent attempts.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Dials {
     /// The total number of connection attempts.
     pub tried: AtomicU64,
     /// The number of attempts that failed because no master listened or its handshake did not
     /// arrive.
     pub failed: AtomicU64,
-    slots: Arc<Semaphore>,
-}
-
-impl Default for Dials {
-    fn default() -> Self {
-        Self {
-            tried: AtomicU64::new(0),
-            failed: AtomicU64::new(0),
-            slots: Arc::new(Semaphore::new(DIAL_SLOTS)),
-        }
-    }
+    queues: Mutex<BTreeMap<Address, Arc<Semaphore>>>,
 }
 
 impl Dials {
-    fn count_failure(&self) {
-        self.failed.fetch_add(1, Relaxed);
-    }
-
-    /// Waits for one of the [`DIAL_SLOTS`] permits that limit how many minions connect at once. The
-    /// permit expires after [`DIAL_PERMIT_TIMEOUT`].
-    async fn acquire_permit(&self) -> DialPermit {
-        let slots = self.slots.clone();
+    /// Waits for one of the [`DIAL_SLOTS`] permits that limit how many minions connect to `address`
+    /// at once. The permit expires after [`DIAL_PERMIT_TIMEOUT`].
+    ///
+    /// Returns `None` if the master has meanwhile proved to be silent.
+    async fn acquire_permit(&self, address: &Address) -> Option<DialPermit> {
+        let new_queue = || Arc::new(Semaphore::new(DIAL_SLOTS));
+        let queue = self.queues.lock().entry(address.clone()).or_insert_with(new_queue).clone();
+        let address = address.clone();
         let (sender, receiver) = oneshot::channel();
 
         // A separate task acquires and expires the permit. A minion that is frozen in the queue is
         // not polled, so it could neither take the permit nor release it.
         tokio::spawn(async move {
-            // Acquiring fails only if the semaphore is closed, and this one never is.
-            let permit = Arc::new(Mutex::new(slots.acquire_owned().await.ok()));
+            let Ok(permit) = queue.acquire_owned().await else { return };
+            let permit = Arc::new(Mutex::new(Some(permit)));
             let weak_permit = Arc::downgrade(&permit);
-            if sender.send(DialPermit { _permit: Some(permit) }).is_err() {
+            if sender.send(DialPermit { address, _permit: permit }).is_err() {
                 return;
             }
 
@@ -125,14 +119,25 @@ impl Dials {
                 permit.lock().take();
             }
         });
-        receiver.await.unwrap_or_default()
+        receiver.await.ok()
+    }
+
+    /// Counts a failed attempt to connect to `address`. If it has timed out, so do all attempts
+    /// that queue for that address.
+    fn handle_failure(&self, address: &Address, error: &TransportError) {
+        self.failed.fetch_add(1, Relaxed);
+        if matches!(error, TransportError::TimedOut { .. })
+            && let Some(queue) = self.queues.lock().remove(address)
+        {
+            queue.close();
+        }
     }
 }
 
 /// A minion's permit to connect. It is released when dropped, or after [`DIAL_PERMIT_TIMEOUT`].
-#[derive(Default)]
 struct DialPermit {
-    _permit: Option<Arc<Mutex<Option<OwnedSemaphorePermit>>>>,
+    address: Address,
+    _permit: Arc<Mutex<Option<OwnedSemaphorePermit>>>,
 }
 
 /// A wrapper of the real transport that lets the swarm cut a minion's links and limits concurrent
@@ -219,15 +224,14 @@ impl CuttableReceiver {
 #[async_trait::async_trait]
 impl LinkReceiver for CuttableReceiver {
     async fn recv(&mut self) -> Result<Bytes, TransportError> {
-        let message = if self.permit.is_some() {
-            let message = tokio::time::timeout(DIAL_PERMIT_TIMEOUT, self.next())
-                .await
-                .unwrap_or_else(|_| Err(handshake_timeout()));
-            message.inspect_err(|_| self.dials.count_failure())
-        } else {
-            self.next().await
+        let Some(address) = self.permit.as_ref().map(|(permit, _)| permit.address.clone()) else {
+            return self.next().await;
         };
 
+        let message = tokio::time::timeout(DIAL_PERMIT_TIMEOUT, self.next())
+            .await
+            .unwrap_or_else(|_| Err(handshake_timeout()))
+            .inspect_err(|error| self.dials.handle_failure(&address, error));
         self.count_handshake_message();
         message
     }
@@ -266,17 +270,22 @@ impl LinkSender for CuttableSender {
 #[async_trait::async_trait]
 impl Transport for CuttableTransport {
     async fn dial(&self, address: &Address) -> Result<Link, TransportError> {
-        let permit = Some((self.dials.acquire_permit().await, HANDSHAKE_MESSAGES));
+        let permit = self.dials.acquire_permit(address).await;
         self.dials.tried.fetch_add(1, Relaxed);
+        let Some(permit) = permit else {
+            self.dials.failed.fetch_add(1, Relaxed);
+            return Err(handshake_timeout());
+        };
 
         let cut = self.cut_signal();
-        let link = self.inner.dial(address).await.inspect_err(|_| self.dials.count_failure())?;
+        let link = self.inner.dial(address).await;
+        let link = link.inspect_err(|error| self.dials.handle_failure(address, error))?;
         Ok(Link {
             sender: Box::new(CuttableSender { inner: link.sender, cut: cut.clone() }),
             receiver: Box::new(CuttableReceiver {
                 inner: link.receiver,
                 cut,
-                permit,
+                permit: Some((permit, HANDSHAKE_MESSAGES)),
                 dials: Arc::clone(&self.dials),
             }),
             peer: link.peer,
@@ -312,6 +321,8 @@ impl Transport for CuttableTransport {
 mod tests {
     use super::*;
     use saltern_pubsub::memory::MemoryNetwork;
+    use saltern_system::clock::SystemClock;
+    use saltern_wire::io::Clock;
 
     #[tokio::test(start_paused = true)]
     async fn a_frozen_minion_does_nothing_until_thawed() {
@@ -381,17 +392,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_minion_frozen_in_the_queue_delays_others_by_one_permit_timeout_at_most() {
         let dials = Arc::new(Dials::default());
+        let address = Address::new("master", 4506);
         let permits =
-            futures::future::join_all((0..DIAL_SLOTS).map(|_| dials.acquire_permit())).await;
+            futures::future::join_all((0..DIAL_SLOTS).map(|_| dials.acquire_permit(&address)))
+                .await;
         let mut frozen: Vec<_> =
-            (0..DIAL_SLOTS).map(|_| Box::pin(dials.acquire_permit())).collect();
+            (0..DIAL_SLOTS).map(|_| Box::pin(dials.acquire_permit(&address))).collect();
         for waiting in &mut frozen {
             assert!(futures::poll!(waiting).is_pending(), "the minion is queued");
         }
 
         drop(permits);
         let try_acquire =
-            || tokio::time::timeout(DIAL_PERMIT_TIMEOUT * 2 / 3, dials.acquire_permit());
+            || tokio::time::timeout(DIAL_PERMIT_TIMEOUT * 2 / 3, dials.acquire_permit(&address));
         assert!(try_acquire().await.is_err(), "the frozen minions hold all permits");
         assert!(try_acquire().await.is_ok(), "the frozen minions' permits have expired");
     }
@@ -410,5 +423,30 @@ mod tests {
 
         link.receiver.recv().await.expect_err("the peer is silent");
         assert_eq!((dials.tried.load(Relaxed), dials.failed.load(Relaxed)), (1, 1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_master_delays_each_of_its_minions_once_and_no_others() {
+        let network = MemoryNetwork::new();
+        let [silent, healthy] = ["silent", "healthy"].map(|host| Address::new(host, 4506));
+        let _silent = network.host("silent").listen(&silent).await.expect("it listens");
+        let _healthy = network.host("healthy").listen(&healthy).await.expect("it listens");
+        let (_fault_sender, faults) = watch::channel(MinionFaults::default());
+        let transport =
+            CuttableTransport::new(Arc::new(network.host("minions")), faults, Arc::default());
+        let clock = SystemClock::new();
+
+        let handshake = async |_| transport.dial(&silent).await?.receiver.recv().await;
+        let crowd = futures::future::join_all((0..DIAL_SLOTS * 10).map(handshake));
+        let other = async {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            transport.dial(&healthy).await.expect("the healthy master accepts the connection");
+            clock.monotonic()
+        };
+        let (handshakes, other_connected_after) = tokio::join!(crowd, other);
+
+        assert!(handshakes.iter().all(Result::is_err));
+        assert!(other_connected_after < DIAL_PERMIT_TIMEOUT);
+        assert!(clock.monotonic() < DIAL_PERMIT_TIMEOUT * 3);
     }
 }
