@@ -26,6 +26,10 @@ const DELIVERY_TIME_MAX: Duration = Duration::from_secs(5);
 /// list.
 const ADMIT_TIME: Duration = Duration::from_secs(5);
 
+/// The same time for a minion that has no master list yet. It has no jobs to miss, and the masters
+/// may be enrolling a whole fleet, which a second handshake would only delay.
+const FIRST_ADMIT_TIME: Duration = Duration::from_secs(15);
+
 /// The maximum time that the minion spends on one request to move to another master.
 const MOVE_WITHIN_MAX: Duration = Duration::from_secs(60);
 
@@ -88,7 +92,9 @@ impl AgentCore {
             self.refusals.count("master_not_in_master_list", now);
         }
         if listing != MasterListing::Listed || !self.has_newest_master_list(now) {
-            connection.admit_by = Some(now + ADMIT_TIME);
+            let is_first_contact = listing == MasterListing::FirstContact;
+            let time = if is_first_contact { FIRST_ADMIT_TIME } else { ADMIT_TIME };
+            connection.admit_by = Some(now + time);
         }
     }
 

@@ -40,6 +40,10 @@ use std::time::Duration;
 /// still with the best master. Round-trip times change over minutes.
 const REVIEW_EVERY: Duration = Duration::from_secs(30);
 
+/// The least time for which a minion puts off a standby session because its master is overloaded.
+/// The next keepalive may say otherwise.
+const OVERLOAD_PAUSE: Duration = Duration::from_secs(5);
+
 /// The reason that is logged for closing a session whose master is missing from a newer master
 /// list, which arrived on the minion's other session.
 const REMOVED: &str = "the master was removed from the master list";
@@ -134,10 +138,9 @@ impl AgentLoop {
             return;
         };
 
-        let are_standbys_full = matches!(
-            &self.primary,
-            PrimarySession::Attached(connection) if connection.vitals.are_standbys_full()
-        );
+        let PrimarySession::Attached(connection) = &self.primary else { return };
+        let are_standbys_full = connection.vitals.are_standbys_full();
+        let is_overloaded = connection.vitals.is_overloaded();
 
         // Schedule an attempt, dial the best other master when it is due, or maintain the open
         // session.
@@ -149,6 +152,10 @@ impl AgentLoop {
             // A refusal would cost another master a whole handshake.
             Standby::Waiting { at: Some(at) } if now >= *at && are_standbys_full => {
                 *at = now + REVIEW_EVERY + jittered(REVIEW_EVERY, self.core.random());
+            }
+            // Other minions may still be waiting for their first session.
+            Standby::Waiting { at: Some(at) } if now >= *at && is_overloaded => {
+                *at = now + OVERLOAD_PAUSE + jittered(OVERLOAD_PAUSE, self.core.random());
             }
             Standby::Waiting { at: Some(at) } if now >= *at => {
                 match self.core.candidates.choose_standby(primary, self.is_pinned, now) {

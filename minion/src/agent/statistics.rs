@@ -114,7 +114,8 @@ impl Sampling {
                 self.backlog.handle_rejected();
             }
             Err(CallError::Busy { retry_after_ms }) => {
-                let pause = Duration::from_millis(retry_after_ms);
+                // A busy master must not get more reports than an idle one.
+                let pause = Duration::from_millis(retry_after_ms).max(self.interval);
                 self.retry_after(pause.clamp(RETRY_PAUSE, RETRY_PAUSE_MAX), now);
             }
             Ok(_) | Err(CallError::NoQuorum | CallError::Unknown | CallError::NotAccepted) => {

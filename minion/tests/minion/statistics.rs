@@ -200,6 +200,8 @@ async fn a_master_that_sheds_statistics_keeps_its_minion_and_gets_the_rows_later
     assert!(cluster.outcome(job.jid).await.success);
     assert_eq!(agent.status().attached, Some(before));
     assert_eq!(cluster.state().roles.len(), roles_before, "the minion has not moved");
+    let refused = cluster.state().refused_statistics;
+    assert!((1..=11).contains(&refused), "{refused} reports are more than one a minute");
 
     cluster.state().statistics_error = None;
     wait_for_samples(&cluster, master.id, 6..host.samples()).await;

@@ -510,6 +510,9 @@ async fn serve_session(
         state.attaches += u32::from(is_primary);
         state.roles.push((context.id, attach.role));
     }
+    if context.fault() == Some(MasterFault::Overloaded) {
+        tokio::time::sleep(Duration::from_secs(10)).await;
+    }
 
     let mut to_send = Vec::new();
 
@@ -674,7 +677,13 @@ fn handle_call(context: &MasterContext, call: Call) -> Result<CallResponse, Call
     match state.faults.get(&context.id) {
         Some(MasterFault::NoQuorum) => return Err(CallError::NoQuorum),
         Some(MasterFault::Busy) => return Err(CallError::Busy { retry_after_ms: 500 }),
-        Some(MasterFault::NoKeyStatus | MasterFault::NoGrant | MasterFault::NoReplies) | None => {}
+        Some(
+            MasterFault::NoKeyStatus
+            | MasterFault::NoGrant
+            | MasterFault::NoReplies
+            | MasterFault::Overloaded,
+        )
+        | None => {}
     }
 
     match call {
@@ -784,8 +793,9 @@ fn handle_call(context: &MasterContext, call: Call) -> Result<CallResponse, Call
         }
         Call::Statistics(report) => {
             report.validate().expect("a valid report");
-            if let Some(refusal) = &state.statistics_error {
-                return Err(refusal.clone());
+            if let Some(refusal) = state.statistics_error.clone() {
+                state.refused_statistics += 1;
+                return Err(refusal);
             }
 
             // Each master knows only the schemas that it has received itself.
@@ -835,9 +845,9 @@ async fn run_fanout(
             () = tokio::time::sleep(Duration::from_millis(500)) => {
                 sequence += 1;
                 let newest = master_list.borrow().decode_unverified().expect("a master list");
-                let (quorum, level) = {
+                let (fault, level) = {
                     let state = state.lock();
-                    (state.faults.get(&id) != Some(&MasterFault::NoQuorum), state.level)
+                    (state.faults.get(&id).copied(), state.level)
                 };
                 Broadcast::Keepalive(Keepalive {
                     cluster: CLUSTER,
@@ -846,11 +856,11 @@ async fn run_fanout(
                     time: LogicalTime::from_unix_micros(1_795_392_390_000_000)
                         .plus(clock.monotonic()),
                     master_list: (newest.generation, newest.version),
-                    quorum,
+                    quorum: fault != Some(MasterFault::NoQuorum),
                     reconnect_window_ms: 0,
                     next_ms: 500,
                     unrestricted: Default::default(),
-                    is_overloaded: false,
+                    is_overloaded: fault == Some(MasterFault::Overloaded),
                     are_standbys_full: false,
                     overdue: Vec::new(),
                     level,

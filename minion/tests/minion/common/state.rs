@@ -61,6 +61,8 @@ pub struct FakeClusterState {
     pub statistics: Vec<(MasterId, StatisticsReport)>,
     /// The error with which the masters refuse such reports, if set.
     pub statistics_error: Option<CallError>,
+    /// The number of reports that have failed with `statistics_error`.
+    pub refused_statistics: u32,
     /// The reply to a request for the controls in the minion's pillar.
     pub controls: Result<PillarControls, CallError>,
     /// The number of requests for the controls in the minion's pillar.
@@ -113,6 +115,7 @@ impl Default for FakeClusterState {
             run_error: None,
             statistics: Vec::new(),
             statistics_error: None,
+            refused_statistics: 0,
             controls: Ok(PillarControls::default()),
             control_requests: 0,
             answer_reports: 0,
@@ -149,4 +152,7 @@ pub enum MasterFault {
     Busy,
     /// The master never replies to a call.
     NoReplies,
+    /// The master sends nothing in a session's first ten seconds, and its keepalives say that it is
+    /// overloaded.
+    Overloaded,
 }
