@@ -26,8 +26,9 @@ const DELIVERY_TIME_MAX: Duration = Duration::from_secs(5);
 /// list.
 const ADMIT_TIME: Duration = Duration::from_secs(5);
 
-/// The same time for a minion that has no master list yet. It has no jobs to miss, and the masters
-/// may be enrolling a whole fleet, which a second handshake would only delay.
+/// The time that a master has to send the master list, and to prove it the newest, to a minion that
+/// has none yet. It is long because the masters may be enrolling a whole fleet, which a second
+/// handshake would only delay.
 const FIRST_ADMIT_TIME: Duration = Duration::from_secs(15);
 
 /// The maximum time that the minion spends on one request to move to another master.

@@ -41,7 +41,7 @@ use std::time::Duration;
 const REVIEW_EVERY: Duration = Duration::from_secs(30);
 
 /// The least time for which a minion puts off a standby session because its master is overloaded.
-/// The next keepalive may say otherwise.
+/// By default, the master reports its load again in a keepalive within that time.
 const OVERLOAD_PAUSE: Duration = Duration::from_secs(5);
 
 /// The reason that is logged for closing a session whose master is missing from a newer master

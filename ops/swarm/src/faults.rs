@@ -97,7 +97,7 @@ impl Dials {
     /// Waits for one of the [`DIAL_SLOTS`] permits that limit how many minions connect to `address`
     /// at once. The permit expires after [`DIAL_PERMIT_TIMEOUT`].
     ///
-    /// Returns `None` if the master has meanwhile proved to be silent.
+    /// Returns `None` if another attempt to connect to `address` times out during the wait.
     async fn acquire_permit(&self, address: &Address) -> Option<DialPermit> {
         let new_queue = || Arc::new(Semaphore::new(DIAL_SLOTS));
         let queue = self.queues.lock().entry(address.clone()).or_insert_with(new_queue).clone();

@@ -61,7 +61,7 @@ pub struct FakeClusterState {
     pub statistics: Vec<(MasterId, StatisticsReport)>,
     /// The error with which the masters refuse such reports, if set.
     pub statistics_error: Option<CallError>,
-    /// The number of reports that have failed with `statistics_error`.
+    /// The number of reports of statistics that the masters have refused with `statistics_error`.
     pub refused_statistics: u32,
     /// The reply to a request for the controls in the minion's pillar.
     pub controls: Result<PillarControls, CallError>,
