@@ -501,7 +501,7 @@ impl AgentLoop {
                     *accepted = is_accepted;
 
                     // Only a takeover subscribes to broadcasts, so only a takeover starts the
-                    // deadline for subscribing.
+                    // deadline for the grant.
                     connection
                         .vitals
                         .handle_key_status(is_accepted && takeover_reason.is_some(), now);

@@ -1,6 +1,6 @@
 //! Tests of how a minion chooses a master and detects that a master is lost.
 
-use super::vitals::{KEY_STATUS_WITHIN, RECONNECT_WINDOW_MAX, SUBSCRIBE_WITHIN};
+use super::vitals::{GRANT_WITHIN, KEY_STATUS_WITHIN, RECONNECT_WINDOW_MAX, SUBSCRIBE_WITHIN};
 use super::*;
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::fanout::Keepalive;
@@ -456,10 +456,15 @@ fn a_master_that_answers_pings_and_gives_nothing_else_is_left() {
 
     let mut accepted = Vitals::new(TIMEOUTS, seconds(0));
     accepted.handle_key_status(true, seconds(1));
+    let mut granted = accepted.clone();
+    assert_eq!(gone_at(accepted), Some(seconds(1) + GRANT_WITHIN), "the grant never arrives");
+
+    granted.handle_grant(seconds(1));
+    granted.handle_grant(seconds(2));
     assert_eq!(
-        gone_at(accepted),
+        gone_at(granted),
         Some(seconds(1) + SUBSCRIBE_WITHIN),
-        "the subscription never opens"
+        "the subscription never opens, and only the first grant gains time"
     );
     assert_eq!(gone_at(vitals()), None, "a pending key needs no subscription");
 }

@@ -40,10 +40,14 @@ pub const NO_QUORUM_SPREAD: Duration = Duration::from_secs(5);
 /// responds from memory, or first proposes the new key to the Raft log.
 pub(super) const KEY_STATUS_WITHIN: Duration = Duration::from_secs(15);
 
-/// The time within which an accepted minion must be subscribed to its master's broadcasts. It
-/// allows for receiving the keys and opening a new connection while many other minions are
-/// connecting too.
-pub(super) const SUBSCRIBE_WITHIN: Duration = Duration::from_secs(12);
+/// The time within which a master must grant an accepted minion access to its broadcasts. It allows
+/// for many other minions that are connecting too.
+pub(super) const GRANT_WITHIN: Duration = Duration::from_secs(12);
+
+/// The time from the grant within which the minion must be subscribed to its master's broadcasts.
+/// It allows for an attempt that times out at a busy master, which then sends the broadcasts
+/// through the session. The master has to answer pings meanwhile.
+pub(super) const SUBSCRIBE_WITHIN: Duration = Duration::from_secs(25);
 
 /// The longest reconnect window that the minion obeys. A master announces this window so that its
 /// minions do not all reconnect at once when it fails.
@@ -142,6 +146,25 @@ impl Doubt {
     }
 }
 
+/// A step of setting up a session, for which the minion waits.
+#[derive(Debug, Clone, Copy)]
+enum SetupStep {
+    KeyStatus,
+    Grant,
+    Subscription,
+}
+
+impl SetupStep {
+    /// Returns the reason for leaving a master that has missed the deadline for this step.
+    fn reason(self) -> &'static str {
+        match self {
+            Self::KeyStatus => "the master did not send the status of this minion's key in time",
+            Self::Grant => "the master did not send the key for its job broadcasts in time",
+            Self::Subscription => "timed out subscribing to the master's job broadcasts",
+        }
+    }
+}
+
 /// A ping that the master has to answer by a deadline.
 #[derive(Debug, Clone, Copy)]
 struct RequiredPong {
@@ -188,9 +211,8 @@ pub struct Vitals {
     /// no keepalives are expected.
     keepalive_due: Option<(Duration, Duration)>,
     no_quorum_since: Option<Duration>,
-    /// The deadline for the next step of setting up the session (the key status or the
-    /// subscription), and the reason to give if the master misses it.
-    setup_deadline: Option<(Duration, &'static str)>,
+    /// The deadline for the next step of setting up the session, and that step.
+    setup_deadline: Option<(Duration, SetupStep)>,
     /// Whether the session has already been reported as stable.
     stable: bool,
     /// The arrival time of the first chunk of the message that is still being received.
@@ -218,10 +240,7 @@ impl Vitals {
             next_ping: now + FIRST_PING_INTERVALS[0].min(timeouts.ping_interval),
             keepalive_due: None,
             no_quorum_since: None,
-            setup_deadline: Some((
-                now + KEY_STATUS_WITHIN,
-                "the master did not send the status of this minion's key in time",
-            )),
+            setup_deadline: Some((now + KEY_STATUS_WITHIN, SetupStep::KeyStatus)),
             stable: false,
             receiving_since: None,
             congested_at: None,
@@ -289,7 +308,7 @@ impl Vitals {
     /// Returns the deadline for a pong that the minion has been waiting for since the time `since`.
     fn pong_due(&self, since: Duration) -> Duration {
         // A master that is busy admitting minions has no keepalives with which to reassure them.
-        let least = if self.is_subscribed { Duration::ZERO } else { SUBSCRIBE_WITHIN };
+        let least = if self.is_subscribed { Duration::ZERO } else { GRANT_WITHIN };
         let timeout = self.timeouts.ping_timeout.max(least);
         let if_slow = since + SLOW_PONG_TIMEOUT.max(timeout);
         let if_silent = self.silent_from().map(|silent_from| silent_from.max(since) + timeout);
@@ -397,14 +416,11 @@ impl Vitals {
     ///
     /// The session was pinged only rarely, so the master must now answer a ping in time. It gets
     /// the extra time `crowd`, in which it admits the other minions that switch with this one. The
-    /// subscription to its fan-out must also succeed in time.
+    /// grant for its fan-out must also arrive in time.
     pub fn handle_promoted(&mut self, crowd: Duration, now: Duration) {
         self.heard_at = now + crowd;
         self.keepalive_interval = Some(KEEPALIVE_INTERVAL_DEFAULT);
-        self.setup_deadline = Some((
-            now + crowd + SUBSCRIBE_WITHIN,
-            "timed out subscribing to the master's job broadcasts",
-        ));
+        self.setup_deadline = Some((now + crowd + GRANT_WITHIN, SetupStep::Grant));
         self.require_pong(Doubt::Promoted, now + crowd + self.timeouts.ping_timeout, now);
     }
 
@@ -444,13 +460,18 @@ impl Vitals {
     }
 
     /// Records that the master has reported whether the minion's key is `accepted`. If it is, and
-    /// the minion is not yet subscribed to the fan-out, starts the deadline for subscribing.
+    /// the minion is not yet subscribed to the fan-out, starts the deadline for the grant.
     pub fn handle_key_status(&mut self, accepted: bool, now: Duration) {
         let must_subscribe = accepted && self.keepalive_due.is_none();
-        self.setup_deadline = must_subscribe.then_some((
-            now + SUBSCRIBE_WITHIN,
-            "timed out subscribing to the master's job broadcasts",
-        ));
+        self.setup_deadline = must_subscribe.then_some((now + GRANT_WITHIN, SetupStep::Grant));
+    }
+
+    /// Records that the master has granted access to its fan-out. If the minion was waiting for
+    /// that, starts the deadline for subscribing.
+    pub fn handle_grant(&mut self, now: Duration) {
+        if let Some((_, SetupStep::Grant)) = self.setup_deadline {
+            self.setup_deadline = Some((now + SUBSCRIBE_WITHIN, SetupStep::Subscription));
+        }
     }
 
     /// Records that the subscription to the fan-out is open, so keepalives are expected from now
@@ -534,11 +555,11 @@ impl Vitals {
             ));
         }
 
-        // The session must be set up in time. `reason` describes the step that is overdue.
-        if let Some((due, reason)) = self.setup_deadline
+        // The session must be set up in time.
+        if let Some((due, step)) = self.setup_deadline
             && now >= self.with_grace(due, self.timeouts.ping_timeout)
         {
-            return LivenessAction::Gone(reason.to_owned());
+            return LivenessAction::Gone(step.reason().to_owned());
         }
 
         if now >= self.ping_due() {
@@ -572,7 +593,7 @@ impl Vitals {
         self.heard_at += late;
         self.waiting_since = self.waiting_since.map(|since| since + late);
         self.keepalive_due = self.keepalive_due.map(|(due, timeout)| (due + late, timeout));
-        self.setup_deadline = self.setup_deadline.map(|(due, reason)| (due + late, reason));
+        self.setup_deadline = self.setup_deadline.map(|(due, step)| (due + late, step));
         if let Some(required) = &mut self.required_pong {
             required.due += late;
         }
