@@ -99,18 +99,16 @@ impl Dials {
     ///
     /// Returns `None` if another attempt to connect to `address` times out during the wait.
     async fn acquire_permit(&self, address: &Address) -> Option<DialPermit> {
-        let new_queue = || Arc::new(Semaphore::new(DIAL_SLOTS));
-        let queue = self.queues.lock().entry(address.clone()).or_insert_with(new_queue).clone();
-        let address = address.clone();
+        let queue = self.open_queue(address);
         let (sender, receiver) = oneshot::channel();
 
         // A separate task acquires and expires the permit. A minion that is frozen in the queue is
         // not polled, so it could neither take the permit nor release it.
         tokio::spawn(async move {
-            let Ok(permit) = queue.acquire_owned().await else { return };
+            let Ok(permit) = queue.clone().acquire_owned().await else { return };
             let permit = Arc::new(Mutex::new(Some(permit)));
             let weak_permit = Arc::downgrade(&permit);
-            if sender.send(DialPermit { address, _permit: permit }).is_err() {
+            if sender.send(DialPermit { queue, _permit: permit }).is_err() {
                 return;
             }
 
@@ -122,13 +120,19 @@ impl Dials {
         receiver.await.ok()
     }
 
-    /// Counts a failed attempt to connect to `address`. If it has timed out, so do all attempts
-    /// that queue for that address.
-    fn handle_failure(&self, address: &Address, error: &TransportError) {
+    /// Returns the queue for `address`, which is a new one if the last one has been closed.
+    fn open_queue(&self, address: &Address) -> Arc<Semaphore> {
+        let mut queues = self.queues.lock();
+        queues.retain(|_, queue| !queue.is_closed());
+        let new_queue = || Arc::new(Semaphore::new(DIAL_SLOTS));
+        queues.entry(address.clone()).or_insert_with(new_queue).clone()
+    }
+
+    /// Counts a failed attempt to connect. If it has timed out, so do all attempts that wait in the
+    /// `queue` from which it came.
+    fn handle_failure(&self, queue: &Semaphore, error: &TransportError) {
         self.failed.fetch_add(1, Relaxed);
-        if matches!(error, TransportError::TimedOut { .. })
-            && let Some(queue) = self.queues.lock().remove(address)
-        {
+        if matches!(error, TransportError::TimedOut { .. }) {
             queue.close();
         }
     }
@@ -136,7 +140,7 @@ impl Dials {
 
 /// A minion's permit to connect. It is released when dropped, or after [`DIAL_PERMIT_TIMEOUT`].
 struct DialPermit {
-    address: Address,
+    queue: Arc<Semaphore>,
     _permit: Arc<Mutex<Option<OwnedSemaphorePermit>>>,
 }
 
@@ -224,14 +228,14 @@ impl CuttableReceiver {
 #[async_trait::async_trait]
 impl LinkReceiver for CuttableReceiver {
     async fn recv(&mut self) -> Result<Bytes, TransportError> {
-        let Some(address) = self.permit.as_ref().map(|(permit, _)| permit.address.clone()) else {
+        let Some(queue) = self.permit.as_ref().map(|(permit, _)| permit.queue.clone()) else {
             return self.next().await;
         };
 
         let message = tokio::time::timeout(DIAL_PERMIT_TIMEOUT, self.next())
             .await
             .unwrap_or_else(|_| Err(handshake_timeout()))
-            .inspect_err(|error| self.dials.handle_failure(&address, error));
+            .inspect_err(|error| self.dials.handle_failure(&queue, error));
         self.count_handshake_message();
         message
     }
@@ -279,7 +283,7 @@ impl Transport for CuttableTransport {
 
         let cut = self.cut_signal();
         let link = self.inner.dial(address).await;
-        let link = link.inspect_err(|error| self.dials.handle_failure(address, error))?;
+        let link = link.inspect_err(|error| self.dials.handle_failure(&permit.queue, error))?;
         Ok(Link {
             sender: Box::new(CuttableSender { inner: link.sender, cut: cut.clone() }),
             receiver: Box::new(CuttableReceiver {
