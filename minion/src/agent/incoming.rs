@@ -23,13 +23,12 @@ use std::time::Duration;
 const DELIVERY_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The time that a master with a valid certificate has to prove that it is in the newest master
-/// list.
-const ADMIT_TIME: Duration = Duration::from_secs(5);
+/// list. It is long because the masters may be admitting a whole fleet, which a second handshake
+/// would only delay.
+const ADMIT_TIME: Duration = Duration::from_secs(15);
 
-/// The time that a master has to send the master list, and to prove it the newest, to a minion that
-/// has none yet. It is long because the masters may be enrolling a whole fleet, which a second
-/// handshake would only delay.
-const FIRST_ADMIT_TIME: Duration = Duration::from_secs(15);
+/// The time for that proof if the minion's own list lacks the master, which was probably removed.
+const UNLISTED_ADMIT_TIME: Duration = Duration::from_secs(5);
 
 /// The maximum time that the minion spends on one request to move to another master.
 const MOVE_WITHIN_MAX: Duration = Duration::from_secs(60);
@@ -93,8 +92,8 @@ impl AgentCore {
             self.refusals.count("master_not_in_master_list", now);
         }
         if listing != MasterListing::Listed || !self.has_newest_master_list(now) {
-            let is_first_contact = listing == MasterListing::FirstContact;
-            let time = if is_first_contact { FIRST_ADMIT_TIME } else { ADMIT_TIME };
+            let time =
+                if listing == MasterListing::Absent { UNLISTED_ADMIT_TIME } else { ADMIT_TIME };
             connection.admit_by = Some(now + time);
         }
     }

@@ -295,7 +295,7 @@ impl AgentLoop {
                         );
                     }
                 }
-                LivenessAction::Gone(reason) => leave_reason = Some(reason),
+                LivenessAction::Gone(reason) => leave_reason = leave_reason.or(Some(reason)),
                 LivenessAction::NoQuorum(since) => {
                     unusable_reason = Some(format!(
                         "no quorum on this master for {} s; trying another master",

@@ -140,7 +140,7 @@ impl AgentLoop {
 
         let PrimarySession::Attached(connection) = &self.primary else { return };
         let are_standbys_full = connection.vitals.are_standbys_full();
-        let is_overloaded = connection.vitals.is_overloaded();
+        let should_defer = connection.vitals.should_defer_standby(now);
 
         // Schedule an attempt, dial the best other master when it is due, or maintain the open
         // session.
@@ -153,8 +153,10 @@ impl AgentLoop {
             Standby::Waiting { at: Some(at) } if now >= *at && are_standbys_full => {
                 *at = now + REVIEW_EVERY + jittered(REVIEW_EVERY, self.core.random());
             }
-            // Other minions may still be waiting for their first session.
-            Standby::Waiting { at: Some(at) } if now >= *at && is_overloaded => {
+            // A review may end in a dial, and so cost the minion the session that it has.
+            Standby::Waiting { at: Some(at) } | Standby::Open { review: at, .. }
+                if now >= *at && should_defer =>
+            {
                 *at = now + OVERLOAD_PAUSE + jittered(OVERLOAD_PAUSE, self.core.random());
             }
             Standby::Waiting { at: Some(at) } if now >= *at => {

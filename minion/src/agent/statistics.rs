@@ -115,8 +115,9 @@ impl Sampling {
             }
             Err(CallError::Busy { retry_after_ms }) => {
                 // A busy master must not get more reports than an idle one.
-                let pause = Duration::from_millis(retry_after_ms).max(self.interval);
-                self.retry_after(pause.clamp(RETRY_PAUSE, RETRY_PAUSE_MAX), now);
+                let asked =
+                    Duration::from_millis(retry_after_ms).clamp(RETRY_PAUSE, RETRY_PAUSE_MAX);
+                self.retry_after(asked.max(self.timing.due().saturating_sub(now)), now);
             }
             Ok(_) | Err(CallError::NoQuorum | CallError::Unknown | CallError::NotAccepted) => {
                 self.retry_after(RETRY_PAUSE, now);

@@ -459,11 +459,11 @@ fn a_master_that_answers_pings_and_gives_nothing_else_is_left() {
     let mut granted = accepted.clone();
     assert_eq!(gone_at(accepted), Some(seconds(1) + GRANT_WITHIN), "the grant never arrives");
 
-    granted.handle_grant(seconds(1));
-    granted.handle_grant(seconds(2));
+    granted.handle_grant(seconds(10));
+    granted.handle_grant(seconds(11));
     assert_eq!(
         gone_at(granted),
-        Some(seconds(1) + SUBSCRIBE_WITHIN),
+        Some(seconds(10) + SUBSCRIBE_WITHIN),
         "the subscription never opens, and only the first grant gains time"
     );
     assert_eq!(gone_at(vitals()), None, "a pending key needs no subscription");

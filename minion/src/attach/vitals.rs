@@ -46,12 +46,16 @@ pub(super) const GRANT_WITHIN: Duration = Duration::from_secs(12);
 
 /// The time from the grant within which the minion must be subscribed to its master's broadcasts.
 /// It allows for an attempt that times out at a busy master, which then sends the broadcasts
-/// through the session. The master has to answer pings meanwhile.
-pub(super) const SUBSCRIBE_WITHIN: Duration = Duration::from_secs(25);
+/// through the session.
+pub(super) const SUBSCRIBE_WITHIN: Duration = Duration::from_secs(12);
 
 /// The longest reconnect window that the minion obeys. A master announces this window so that its
 /// minions do not all reconnect at once when it fails.
 pub(super) const RECONNECT_WINDOW_MAX: Duration = Duration::from_secs(30);
+
+/// The longest time for which an overloaded master's minions open no standby sessions. They fail
+/// back only through those, so an overload that their own number causes would otherwise never end.
+const STANDBY_DEFERRAL_MAX: Duration = Duration::from_secs(300);
 
 /// The delay of a periodic liveness check beyond which the minion assumes that its own process was
 /// paused, and does not count the delay against the master.
@@ -192,8 +196,8 @@ pub struct Vitals {
     /// The period over which this master's minions spread their reconnects if it fails, from its
     /// last keepalive.
     reconnect_window: Duration,
-    /// Whether the last keepalive said that the master is overloaded.
-    is_overloaded: bool,
+    /// The time since which every keepalive has said that the master is overloaded.
+    overloaded_since: Option<Duration>,
     /// Whether the last keepalive said that no other master has room for a standby session.
     are_standbys_full: bool,
     /// Whether the minion has been subscribed to the master's broadcasts in this session.
@@ -231,7 +235,7 @@ impl Vitals {
             pinged_at: Duration::ZERO,
             required_pong: None,
             reconnect_window: Duration::ZERO,
-            is_overloaded: false,
+            overloaded_since: None,
             are_standbys_full: false,
             is_subscribed: false,
             heard_at: now,
@@ -402,7 +406,7 @@ impl Vitals {
     pub fn handle_standby_pong(&mut self, now: Duration) {
         let timeout = self.timeouts.ping_timeout;
         let is_waiting = self.waiting_since.is_some() && self.required_pong.is_none();
-        if is_waiting && self.is_silent(now) && self.is_subscribed && !self.is_overloaded {
+        if is_waiting && self.is_silent(now) && self.is_subscribed && !self.is_overloaded() {
             self.required_pong = Some(RequiredPong {
                 sequence: self.sequence,
                 due: now + timeout * OUTPACED_SHARE.0 / OUTPACED_SHARE.1,
@@ -438,7 +442,13 @@ impl Vitals {
 
     /// Returns whether the master's last keepalive said that it is overloaded.
     pub fn is_overloaded(&self) -> bool {
-        self.is_overloaded
+        self.overloaded_since.is_some()
+    }
+
+    /// Returns whether the minion should put off dialling for a standby session, because other
+    /// minions may still be waiting for their first session.
+    pub fn should_defer_standby(&self, now: Duration) -> bool {
+        self.overloaded_since.is_some_and(|since| now < since + STANDBY_DEFERRAL_MAX)
     }
 
     /// Returns whether the master's last keepalive said that no other master has room for a standby
@@ -469,8 +479,8 @@ impl Vitals {
     /// Records that the master has granted access to its fan-out. If the minion was waiting for
     /// that, starts the deadline for subscribing.
     pub fn handle_grant(&mut self, now: Duration) {
-        if let Some((_, SetupStep::Grant)) = self.setup_deadline {
-            self.setup_deadline = Some((now + SUBSCRIBE_WITHIN, SetupStep::Subscription));
+        if let Some((due, SetupStep::Grant)) = self.setup_deadline {
+            self.setup_deadline = Some((due.max(now + SUBSCRIBE_WITHIN), SetupStep::Subscription));
         }
     }
 
@@ -505,7 +515,8 @@ impl Vitals {
 
         self.reconnect_window =
             Duration::from_millis(keepalive.reconnect_window_ms).min(RECONNECT_WINDOW_MAX);
-        self.is_overloaded = keepalive.is_overloaded;
+        self.overloaded_since =
+            keepalive.is_overloaded.then(|| self.overloaded_since.unwrap_or(now));
         self.are_standbys_full = keepalive.are_standbys_full;
         self.handle_quorum(keepalive.quorum, now);
     }

@@ -121,24 +121,30 @@ async fn a_master_that_takes_no_call_is_left_and_the_outcome_goes_through_anothe
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_minion_costs_overloaded_masters_one_handshake() {
-    let cluster = FakeCluster::new(&[1, 2]);
-    let dir = tempfile::tempdir().expect("a directory");
-    let masters = [cluster.master(1).await, cluster.master(2).await];
-    cluster
-        .state()
-        .faults
-        .extend(masters.iter().map(|master| (master.id, MasterFault::Overloaded)));
-    let mut config = cluster.config(dir.path(), &[1, 2]);
-    config.standby_delay_max = Duration::from_secs(4);
-    let minion = cluster.minion(config);
+async fn a_new_minion_costs_overloaded_masters_one_handshake_in_its_first_minutes() {
+    for does_overload_last in [false, true] {
+        let cluster = FakeCluster::new(&[1, 2]);
+        let dir = tempfile::tempdir().expect("a directory");
+        let masters = [cluster.master(1).await, cluster.master(2).await];
+        cluster
+            .state()
+            .faults
+            .extend(masters.iter().map(|master| (master.id, MasterFault::Overloaded)));
+        let mut config = cluster.config(dir.path(), &[1, 2]);
+        config.standby_delay_max = Duration::from_secs(4);
+        let minion = cluster.minion(config);
 
-    wait_until_subscribed(&minion, |_| true, 20).await;
-    tokio::time::sleep(Duration::from_secs(60)).await;
-    assert_eq!(cluster.state().roles.len(), 1, "it has neither moved nor opened a standby session");
+        wait_until_subscribed(&minion, |_| true, 20).await;
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        assert_eq!(cluster.state().roles.len(), 1, "it has not moved, and has no standby session");
 
-    cluster.state().faults.clear();
-    tokio::time::sleep(Duration::from_secs(15)).await;
-    assert!(minion.status().standby.is_some());
-    minion.stop().await;
+        if does_overload_last {
+            tokio::time::sleep(Duration::from_secs(260)).await;
+        } else {
+            cluster.state().faults.clear();
+        }
+        tokio::time::sleep(Duration::from_secs(15)).await;
+        assert!(minion.status().standby.is_some(), "the overload lasts: {does_overload_last}");
+        minion.stop().await;
+    }
 }
