@@ -19,12 +19,22 @@ until [ "$(cat /proc/$!/comm)" = sleep ]; do sleep 0.1; done
 for map in uid_map gid_map; do echo 0 0 65536 > /proc/$!/$map; done
 enter="nsenter --target $! --user --mount --wd=."
 
+# QEMU 7.2 cannot emulate /proc/self/exe for a program that was started by a relative path
+# and has changed its directory.
+cat > /arm/emulate <<'END'
+#!/bin/sh
+program=$(realpath "$1") name=$2
+shift 2
+exec /arm/qemu -0 "$name" "$program" "$@"
+END
+chmod 755 /arm/emulate
+
 # The pattern is the start of an ELF header, up to the machine 183. The type may be 2 or 3.
 magic='\x7fELF\x02\x01\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x02\x00\xb7\x00'
 mask='\xff\xff\xff\xff\xff\xff\xff\x00\xff\xff\xff\xff\xff\xff\xff\xff\xfe\xff\xff\xff'
 mkdir /arm/binfmt
 $enter mount -t binfmt_misc none /arm/binfmt
-printf %s ":aarch64:M::$magic:$mask:/arm/qemu:FP" | $enter tee /arm/binfmt/register
+printf %s ":aarch64:M::$magic:$mask:/arm/emulate:P" | $enter tee /arm/binfmt/register
 
 printf '#!/bin/sh\nexec %s /bin/bash "$@"\n' "$enter" > /arm/shell
 printf '#!/bin/sh\n/arm/uname "$@" | sed s/x86_64/aarch64/\n' > /arm/script
