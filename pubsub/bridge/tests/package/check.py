@@ -91,6 +91,8 @@ def answer(grains):
 def use_package(**provider):
     """Makes `import salt` find our package, whose provider has these attributes."""
     assert "salt" not in sys.modules
+    # A new file among the sources would make Cargo compile every program again.
+    sys.dont_write_bytecode = True
     sys.path.insert(0, str(LIBRARY))
     from saltern_bridge import imports, runtime
 
