@@ -62,5 +62,5 @@ class Differences(unittest.TestCase):
             print(*{"inspect", "socket", "ssl", "subprocess", "tempfile", "yaml"} & {*sys.modules})
         """
         environment = {"PYTHONPATH": f"{LIBRARY}:{os.path.dirname(salt.__path__[0])}"}
-        loaded = subprocess.check_output([sys.executable, "-Sc", program], env=environment)
+        loaded = subprocess.check_output([sys.executable, "-BSc", program], env=environment)
         self.assertEqual(loaded.split(), [])
