@@ -27,7 +27,8 @@ const DELIVERY_TIME_MAX: Duration = Duration::from_secs(5);
 /// would only delay.
 const ADMIT_TIME: Duration = Duration::from_secs(15);
 
-/// The time for that proof if the minion's own list lacks the master, which was probably removed.
+/// The time that a master has to prove its membership if the minion's own master list lacks it. It
+/// is short because such a master has probably been removed.
 const UNLISTED_ADMIT_TIME: Duration = Duration::from_secs(5);
 
 /// The maximum time that the minion spends on one request to move to another master.

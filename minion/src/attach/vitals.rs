@@ -44,9 +44,9 @@ pub(super) const KEY_STATUS_WITHIN: Duration = Duration::from_secs(15);
 /// for many other minions that are connecting too.
 pub(super) const GRANT_WITHIN: Duration = Duration::from_secs(12);
 
-/// The time from the grant within which the minion must be subscribed to its master's broadcasts.
-/// It allows for an attempt that times out at a busy master, which then sends the broadcasts
-/// through the session.
+/// The time that a minion has to subscribe to its master's broadcasts, once the master has granted
+/// it access. It allows for an attempt that times out at a busy master, which then sends the
+/// broadcasts through the session.
 pub(super) const SUBSCRIBE_WITHIN: Duration = Duration::from_secs(12);
 
 /// The longest reconnect window that the minion obeys. A master announces this window so that its
@@ -150,11 +150,14 @@ impl Doubt {
     }
 }
 
-/// A step of setting up a session, for which the minion waits.
+/// What a new session still waits for before it can receive jobs, in the order of the steps.
 #[derive(Debug, Clone, Copy)]
 enum SetupStep {
+    /// The master says whether the minion's key is accepted.
     KeyStatus,
+    /// The master sends the address and the key for its broadcasts.
     Grant,
+    /// The minion subscribes to those broadcasts.
     Subscription,
 }
 
