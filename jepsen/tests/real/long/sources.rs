@@ -5,6 +5,7 @@ use crate::files::sources::{TRANSCRIPTS_DIR, TranscriptRunner};
 use anyhow::ensure;
 use saltern_fleet::binaries::Binaries;
 use saltern_jepsen::real::describe_output;
+use saltern_wait::Wait;
 use std::process::Command;
 
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
@@ -39,17 +40,19 @@ async fn twenty_thousand_unchanged_files_cost_a_job_one_scan() -> anyhow::Result
              done; wait; }}"
         ))
     };
-    let timed = |function: &str, count: usize| -> anyhow::Result<f64> {
+    let timed = async |function: &str, count: usize, least: f64| -> anyhow::Result<f64> {
         let before = scans()?;
         let seconds = submit(function, count)?;
+        // A job waits only a few seconds for its scan, which takes longer on a busy machine.
+        Wait::new("the job's scan").try_until(async || Ok(scans()? - before >= least)).await?;
         let caused = scans()? - before;
         println!("{count} times {function}: {caused} scans, {seconds} s");
         Ok(caused)
     };
 
-    ensure!(timed("test.ping", 1)? < 1.0, "a job that reads no files caused a scan");
-    ensure!((1.0..2.0).contains(&timed("state.apply", 1)?), "a job did not cause exactly one scan");
-    ensure!(timed("state.apply", 30)? <= 15.0, "simultaneous jobs shared too few scans");
+    ensure!(timed("test.ping", 1, 0.0).await? < 1.0, "a job that reads no files caused a scan");
+    ensure!(timed("state.apply", 1, 1.0).await? < 2.0, "a job caused several scans");
+    ensure!(timed("state.apply", 30, 1.0).await? <= 15.0, "simultaneous jobs shared too few scans");
     Ok(())
 }
 
