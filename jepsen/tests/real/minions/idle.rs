@@ -83,7 +83,7 @@ async fn connections_outlast_a_nat_that_forgets_them_after_a_minute() -> anyhow:
     }
     let (mut cluster, shell) = start().await?;
     let before = minion_log(&cluster)?.len();
-    let unused = UnusedConnection::open()?;
+    let mut unused = UnusedConnection::open()?;
 
     tokio::time::sleep(Duration::from_secs(130)).await;
 
@@ -135,7 +135,7 @@ impl UnusedConnection {
     }
 
     /// Sends a byte, and returns whether it fails to arrive.
-    fn is_forgotten(mut self) -> io::Result<bool> {
+    fn is_forgotten(&mut self) -> io::Result<bool> {
         self.0.write_all(b"?")?;
         self.1.set_read_timeout(Some(Duration::from_secs(1)))?;
         Ok(self.1.read(&mut [0]).is_err())
