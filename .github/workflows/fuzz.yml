@@ -27,16 +27,16 @@ jobs:
     env:
       SALTERN_FUZZ_DIR: /var/tmp/fuzz
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
 
       - name: Install micromamba, with which ops/setup fetches RocksDB and LLVM's tools
-        uses: mamba-org/setup-micromamba@v2
+        uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
 
       - name: Continue with the corpus of the last run
-        uses: actions/cache@v4
+        uses: actions/cache@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
         with:
           path: /var/tmp/fuzz/corpus
           key: corpus-${{ matrix.name }}-${{ github.run_id }}
@@ -47,7 +47,7 @@ jobs:
 
       - name: Keep the findings, the logs and the coverage
         if: ${{ !cancelled() }}
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: fuzz-${{ matrix.name }}
           path: |

@@ -59,7 +59,7 @@ QUICK = Stage(
     setup="--tests",
     commands=(
         Command("rustfmt", ("cargo", "fmt", "--all", "--check")),
-        # Advisories need the internet, so only .github/workflows/ci.yml checks them.
+        # Advisories need the internet, so only the workflows in .github check them.
         Command("deny", ("cargo", "deny", "--locked", "check", "bans", "licenses", "sources")),
         Command("site", ("ops/site",)),
         Command("runner", ("python3", "-B", "jepsen/runner/test_runner.py")),

@@ -684,6 +684,31 @@ fn every_script_is_executable() {
     );
 }
 
+/// Returns a complaint for each action in a workflow that is named by a tag or a branch, which its
+/// author can move.
+fn unpinned_actions(files: &[File]) -> Vec<String> {
+    let mut complaints = Vec::new();
+    for file in files.iter().filter(|file| file.path.starts_with(".github/")) {
+        for (_, action) in file.text.lines().filter_map(|line| line.split_once("uses: ")) {
+            let version = action.split([' ', '@']).nth(1).unwrap_or_default();
+            if version.len() != 40 || !version.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+                complaints.push(format!("{}: pin {action} to a commit", file.path));
+            }
+        }
+    }
+    complaints
+}
+
+#[test]
+fn every_action_of_a_workflow_is_pinned_to_a_commit() {
+    let files = repository();
+    assert!(files.iter().any(|file| file.path == ".github/workflows/release.yml"));
+    assert_clean(unpinned_actions(&files));
+
+    let workflow = File::fake(".github/workflows/x.yml", "- uses: actions/checkout@v4\n");
+    assert_one_complaint(&unpinned_actions(&[workflow]), &["actions/checkout@v4"]);
+}
+
 /// Returns a complaint for each relative link in a Markdown file whose target does not exist.
 fn dead_links(files: &[File]) -> Vec<String> {
     let known: BTreeSet<&str> = files.iter().map(|file| file.path.as_str()).collect();

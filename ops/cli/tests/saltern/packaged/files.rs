@@ -35,6 +35,15 @@ fn unpack(scratch: &Scratch) {
     ));
 }
 
+/// Puts the files of the release into `packages`, as `ops/package` has left them.
+fn collect_packages(scratch: &Scratch) {
+    scratch.run(
+        "mkdir packages
+        cp -r release/{apt/pool/*,rpm/packages/*,files/*,docs} packages
+        rpmsign --delsign packages/*.rpm",
+    );
+}
+
 /// Writes a new secret key with the passphrase `secret` to the file `<algorithm>.key`.
 fn generate_key(scratch: &Scratch, algorithm: &str) {
     // gpg's agent exits when its directory is deleted.
@@ -49,7 +58,7 @@ fn generate_key(scratch: &Scratch, algorithm: &str) {
 fn release(key: &str, passphrase: &str) -> String {
     format!(
         r#"SALTERN_KEY_PASSPHRASE={passphrase} "$OPS/release" --key {key} \
-            --url https://packages.example --built unpacked/usr/bin --out release"#
+            --url https://packages.example --packages packages --out release"#
     )
 }
 
@@ -58,8 +67,9 @@ fn the_signed_checksums_cover_the_files() {
     let scratch = Scratch::new();
     let checked = scratch.run(
         "gpg --homedir . --dearmor <release/saltern.asc >key.gpg
-        cd release/files
-        gpgv --keyring ../../key.gpg SHA256SUMS.asc SHA256SUMS
+        cp release/{files,apt/pool,rpm/packages}/* root
+        cd root
+        gpgv --keyring ../key.gpg SHA256SUMS.asc SHA256SUMS
         sha256sum --check SHA256SUMS",
     );
 
@@ -107,8 +117,19 @@ fn the_bill_of_materials_lists_what_the_programs_contain() {
 }
 
 #[test]
-fn a_release_refuses_unsuitable_keys_and_programs() {
+fn programs_for_a_newer_glibc_are_not_packaged() {
     let scratch = Scratch::new();
+    scratch.run("install -D /bin/true built/saltern");
+
+    scratch.assert_fails(r#""$OPS/package" --built built --out made"#, "newer than GLIBC_2.28");
+
+    assert!(!scratch.path("made").exists());
+}
+
+#[test]
+fn a_release_refuses_unsuitable_keys_and_packages() {
+    let scratch = Scratch::new();
+    collect_packages(&scratch);
     generate_key(&scratch, "ed25519");
     generate_key(&scratch, "rsa3072");
 
@@ -117,15 +138,20 @@ fn a_release_refuses_unsuitable_keys_and_programs() {
     scratch.assert_fails(&release("rsa3072.key", "wrong"), "cannot sign");
     scratch.assert_fails(&release("rsa3072.key", "secret"), "not a release that this key");
 
-    scratch.run("rm -r release; install -D /bin/true unpacked/usr/bin/saltern");
-    scratch.assert_fails(&release("rsa3072.key", "secret"), "newer than GLIBC_2.28");
+    // A build could leave a link to the key, in order to get it published.
+    scratch.run("rm -r release; ln -s $PWD/rsa3072.key packages/docs/key");
+    scratch.assert_fails(&release("rsa3072.key", "secret"), "docs/key is not a regular file");
+    scratch.run("rm packages/docs/key; cp packages/saltern-minion_*_amd64.deb packages/saltern_*");
+    scratch.assert_fails(&release("rsa3072.key", "secret"), "contains saltern-minion_");
+    scratch.run("rm -r packages");
+    scratch.assert_fails(&release("rsa3072.key", "secret"), "run ops/package");
     assert!(!scratch.path("release").exists());
 }
 
 #[test]
 fn a_release_keeps_the_earlier_packages_that_its_key_has_signed() {
     let scratch = Scratch::new();
-    unpack(&scratch);
+    collect_packages(&scratch);
     generate_key(&scratch, "rsa3072");
     let release = release("rsa3072.key", "secret");
 
@@ -139,7 +165,7 @@ fn a_release_keeps_the_earlier_packages_that_its_key_has_signed() {
         echo -e 'pinentry-mode loopback\npassphrase secret' >gnupg/gpg.conf
         GNUPGHOME=$PWD/gnupg rpmsign --addsign --key-id rsa3072 --define '__gpg /usr/bin/gpg' *.rpm
         mv *.rpm release/rpm/packages
-        (cd release/files && sha256sum ../apt/pool/* ../rpm/packages/* >SHA256SUMS)
+        sha256sum release/{{apt/pool,rpm/packages}}/* | sed 's|  .*/|  |' >release/files/SHA256SUMS
         {GPG} --armor --detach-sign release/files/SHA256SUMS"#
     ));
 
