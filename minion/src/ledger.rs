@@ -11,22 +11,21 @@
 //! Times and job ids are compared only within one generation. The minion tells its master about
 //! each job that it ignores, except for duplicates and the jobs of other minions (ADR 114).
 //!
-//! **Invariants.** An accepted jid stays in the ledger until, by the cluster's logical time, no
-//! master can offer the job any more. From then on, the job is below the floor. So a job may start
-//! exactly if it is neither in the ledger nor below the floor, and no sequence of offers, restarts
-//! and compactions starts a job twice.
+//! **Invariants.** An accepted jid stays in the ledger until the job is below the floor. So a job
+//! may start exactly if it is neither in the ledger nor below the floor, and no sequence of offers,
+//! restarts and compactions starts a job twice.
 
 use saltern_wire::{JobId, LogicalTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The time for which the minion remembers a job after the job has expired, in the cluster's
-/// logical time.
+/// The default time for which the minion remembers a job after the job has expired, in the
+/// cluster's logical time.
 ///
 /// A master that is cut off from the others keeps offering its jobs for `auth_max_stale` (24 h),
-/// and its logical time may lag by the same amount.
-pub const REMEMBER_AFTER_EXPIRY: Duration = Duration::from_secs(24 * 3600);
+/// and its logical time may lag by the same amount. The floor makes a shorter time safe too.
+pub const RETENTION_DEFAULT: Duration = Duration::from_secs(24 * 3600);
 
 /// The maximum number of jobs that the minion remembers, which takes about 10 MiB of memory.
 ///
@@ -350,18 +349,17 @@ impl Ledger {
         self.jobs.is_empty()
     }
 
-    /// Forgets the settled and refused jobs that no master can still offer at the cluster time
-    /// `time`. Returns the number of forgotten jobs.
+    /// Forgets the settled and refused jobs that have expired more than `retention` before the
+    /// cluster time `time`. Returns the number of forgotten jobs.
     ///
     /// If more than [`JOBS_MAX`] jobs remain, also forgets other settled and refused jobs. Raises
     /// the floor (the time limit below which unknown jobs are refused) so that no forgotten job can
     /// run again, but never so far that it bars a job that is opened after `time`.
-    pub fn forget_old_jobs(&mut self, time: LogicalTime) -> usize {
+    pub fn forget_old_jobs(&mut self, time: LogicalTime, retention: Duration) -> usize {
         let before = self.jobs.len();
         let mut floor = self.floor_expires;
         self.jobs.retain(|_, status| {
-            let is_obsolete =
-                !status.is_open() && status.expires().plus(REMEMBER_AFTER_EXPIRY) < time;
+            let is_obsolete = !status.is_open() && status.expires().plus(retention) < time;
             if is_obsolete {
                 floor = floor.max(status.expires());
             }
@@ -471,7 +469,7 @@ mod tests {
         }
 
         let now = opened(JOBS_MAX);
-        let forgotten = ledger.forget_old_jobs(now);
+        let forgotten = ledger.forget_old_jobs(now, RETENTION_DEFAULT);
 
         assert!(forgotten > 0 && ledger.len() <= JOBS_MAX);
         assert!(!ledger.is_below_floor(now, now.plus(Duration::from_secs(60))));
@@ -489,7 +487,7 @@ mod tests {
             add_settled(&mut ledger, opened, opened.plus(HOUR));
         }
 
-        assert!(ledger.forget_old_jobs(at(3)) > 0);
+        assert!(ledger.forget_old_jobs(at(3), RETENTION_DEFAULT) > 0);
         assert!(!ledger.is_below_floor(at(0), at(24 * 90)));
     }
 
@@ -498,14 +496,14 @@ mod tests {
         let mut ledger = Ledger::default();
         add_settled(&mut ledger, at(0), at(24 * 7));
         ledger.apply(&accepted(9000));
-        ledger.forget_old_jobs(at(9000));
+        ledger.forget_old_jobs(at(9000), RETENTION_DEFAULT);
         assert!(ledger.is_below_floor(at(1), at(2)));
 
         // The job that was running during the restore finishes afterwards.
         assert!(ledger.enter_generation(1001));
         assert_eq!(ledger.open_jobs().count(), 1);
         ledger.apply(&Entry::Settled { jid: JobId::mint(at(9000), 1) });
-        ledger.forget_old_jobs(at(1));
+        ledger.forget_old_jobs(at(1), RETENTION_DEFAULT);
 
         assert!(ledger.is_empty());
         assert!(!ledger.is_below_floor(at(1), at(2)));
@@ -532,13 +530,28 @@ mod tests {
             ledger.apply(&Entry::Settled { jid: JobId::mint(at(hours), 1) });
         }
 
-        assert_eq!(ledger.forget_old_jobs(at(25)), 0, "it may still be offered");
-        assert_eq!(ledger.forget_old_jobs(at(26)), 1);
+        assert_eq!(ledger.forget_old_jobs(at(25), RETENTION_DEFAULT), 0, "it may still be offered");
+        assert_eq!(ledger.forget_old_jobs(at(26), RETENTION_DEFAULT), 1);
         assert!(ledger.get(JobId::mint(at(0), 1)).is_none());
         assert!(ledger.is_below_floor(at(0), at(1)), "the forgotten job is below the floor");
         assert!(!ledger.is_below_floor(at(1), at(2)));
-        assert_eq!(ledger.forget_old_jobs(at(1000)), 1, "an open job is never forgotten");
+        assert_eq!(
+            ledger.forget_old_jobs(at(1000), RETENTION_DEFAULT),
+            1,
+            "an open job is never forgotten"
+        );
         assert_eq!(ledger.open_jobs().count(), 1);
+    }
+
+    #[test]
+    fn without_retention_a_job_is_remembered_until_it_has_expired() {
+        let mut ledger = Ledger::default();
+        ledger.apply(&accepted(0));
+        ledger.apply(&Entry::Settled { jid: JobId::mint(at(0), 1) });
+
+        assert_eq!(ledger.forget_old_jobs(at(1), Duration::ZERO), 0);
+        assert_eq!(ledger.forget_old_jobs(at(2), Duration::ZERO), 1);
+        assert!(ledger.is_below_floor(at(0), at(1)));
     }
 
     #[test]

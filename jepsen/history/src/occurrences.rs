@@ -105,6 +105,16 @@ pub enum Fact {
         /// The period with all skipped due times, in Unix milliseconds. It starts at the first.
         due_ms: RangeInclusive<u64>,
     },
+    /// A restore has erased the records of this period, or has frozen the schedule during it. Its
+    /// occurrences need not run, but still must not run twice.
+    Excused {
+        /// The name of the schedule.
+        schedule: String,
+        /// The minion that runs the jobs.
+        minion: String,
+        /// The period, in Unix milliseconds.
+        due_ms: RangeInclusive<u64>,
+    },
 }
 
 /// The ways in which an occurrence can violate promise P14.
@@ -164,6 +174,7 @@ struct Account {
     starts: BTreeMap<u64, Vec<u64>>,
     cut_short: BTreeSet<u64>,
     skips: Vec<RangeInclusive<u64>>,
+    excused: Vec<RangeInclusive<u64>>,
 }
 
 impl Account {
@@ -176,15 +187,16 @@ impl Account {
     /// Returns the due times at which the schedule had to run or to record a skip, in order.
     fn expected(&self) -> Vec<u64> {
         let Some(Timetable { due, active_ms, .. }) = &self.timetable else { return Vec::new() };
+        let is_required = |due_ms: &u64| {
+            active_ms.contains(due_ms) && !self.excused.iter().any(|period| period.contains(due_ms))
+        };
         match due {
-            DueTimes::At(times) => {
-                times.iter().copied().filter(|due_ms| active_ms.contains(due_ms)).collect()
-            }
+            DueTimes::At(times) => times.iter().copied().filter(is_required).collect(),
             DueTimes::Every(period_ms) => {
                 let phase_ms = self.first_due().unwrap_or_default() % period_ms;
                 let periods = active_ms.start() / period_ms..=active_ms.end() / period_ms;
                 let times = periods.map(|number| number * period_ms + phase_ms);
-                times.filter(|due_ms| active_ms.contains(due_ms)).collect()
+                times.filter(is_required).collect()
             }
         }
     }
@@ -275,6 +287,9 @@ impl Ledger {
                 }
                 Fact::Skipped { schedule, minion, due_ms } => {
                     ledger.account(schedule, minion).skips.push(due_ms.clone());
+                }
+                Fact::Excused { schedule, minion, due_ms } => {
+                    ledger.account(schedule, minion).excused.push(due_ms.clone());
                 }
             }
         }
@@ -370,6 +385,14 @@ mod tests {
         assert_eq!(judge(Skipping::Never, &[3, 13, 23, 33, 43, 53], &[]), []);
         assert_eq!(judge(Skipping::Never, &[23, 33], &[]), [(13, Lost), (43, Lost)]);
         assert_eq!(judge(Skipping::Never, &[13, 23, 23, 33, 43], &[]), [(23, Doubled(2))]);
+    }
+
+    #[test]
+    fn an_excused_occurrence_may_be_missing_but_not_doubled() {
+        let excused =
+            [Fact::Excused { schedule: "tick".into(), minion: "web-1".into(), due_ms: 20..=40 }];
+        assert_eq!(judge(Skipping::Never, &[13, 43], &excused), []);
+        assert_eq!(judge(Skipping::Never, &[13, 23, 23], &excused), [(23, Doubled(2)), (43, Lost)]);
     }
 
     #[test]

@@ -380,7 +380,7 @@ pub fn all() -> Vec<Mix> {
         },
         Mix {
             name: "soak",
-            about: "nearly every feature under random faults, until memory and disk use level off",
+            about: "nearly every feature under random faults and a restore, until usage levels off",
             workloads: &[
                 Registers, Reads, Keys, Revoke, Jobs, Starts, Mine, Events, Reactor, Schedules,
                 Soak,

@@ -218,7 +218,8 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Fini
     }
     let came_up = workloads.client_context.now();
     tracing::info!(ms = came_up.as_millis(), "everything is up");
-    let (fault_counts, skipped) = match run_phases(mix, options, &mut testbed, &workloads).await {
+    let phases = run_phases(mix, options, &mut testbed, &workloads, soak.as_mut()).await;
+    let (fault_counts, skipped) = match phases {
         // A process no longer starts. Check the history so far, which names that process.
         Err(error) if error.is::<MasterDown>() => {
             return Ok(ended_early(mix, options, &testbed, &workloads));
@@ -227,7 +228,10 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Fini
     };
 
     if let Some(soak) = &mut soak {
-        soak.finish().await?;
+        let restore = soak.finish().await?;
+        if let Some(schedules) = &mut schedules {
+            schedules.restore = Some(restore);
+        }
     }
 
     // Give the swarm's minions time to attach to a master again.
@@ -304,6 +308,7 @@ async fn run_phases(
     options: &Options,
     testbed: &mut Testbed,
     workloads: &WorkloadContext,
+    mut soak: Option<&mut Soak>,
 ) -> anyhow::Result<(BTreeMap<String, FaultCounts>, Vec<String>)> {
     // Leave out the nemeses that this machine does not support.
     let mut nemeses = Vec::new();
@@ -354,6 +359,11 @@ async fn run_phases(
             failover::record_swarm_events(workloads, swarm);
         }
         pause(testbed, &mix.calm_ms).await;
+
+        if let Some(soak) = &mut soak {
+            let elapsed = workloads.client_context.now().saturating_sub(begun);
+            soak.restore_if_due(testbed, elapsed, options.time).await?;
+        }
     }
 
     // Heal everything and let the clients work undisturbed again.

@@ -224,6 +224,7 @@ impl AgentCore {
         // jobs, which the journal persists.
         let mut rules = Rules::new(trust, ledger);
         rules.salt = config.states.salt.clone();
+        rules.retention = config.journal_retention;
 
         // Without a complete journal, the minion cannot tell which jobs have already run. Choose a
         // new incarnation (the number that identifies this data directory's history), and refuse

@@ -192,6 +192,13 @@ saltern_config_loader::keys! {
             #[key(Integer, default = "604800")]
             outbox_age_seconds_max: u64,
 
+            /// The time for which the journal remembers a finished job after it has expired, in
+            /// seconds. A shorter time saves memory on a minion with many jobs, and no job runs
+            /// twice because of it. After a jump of the masters' clocks, the minion may then ignore
+            /// a queued job as too old.
+            #[key(Integer, default = "86400")]
+            journal_keep_seconds: u64,
+
             /// The size of the cache for files that were fetched from masters, in bytes.
             #[key(Integer, default = "2147483648")]
             file_cache_bytes_max: u64,

@@ -107,6 +107,8 @@ pub struct Config {
     pub outbox_bytes_max: u64,
     /// The age of the oldest unsent return above which the minion refuses new jobs.
     pub outbox_age_max: Duration,
+    /// The time for which the journal remembers a finished job after it has expired.
+    pub journal_retention: Duration,
     /// The maximum number of jobs that run at the same time.
     pub jobs_running_max: usize,
     /// The maximum number of bytes captured from a command's standard output, and from its standard
@@ -245,6 +247,7 @@ impl Config {
             transport: TransportKind::default(),
             outbox_bytes_max: 256 * 1024 * 1024,
             outbox_age_max: Duration::from_secs(7 * 24 * 3600),
+            journal_retention: crate::ledger::RETENTION_DEFAULT,
             jobs_running_max: 256,
             output_bytes_max: 4 * 1024 * 1024,
             log_level: "info".into(),

@@ -24,7 +24,7 @@
 
 mod slot;
 
-use crate::ledger::{Entry, Ledger, LedgerStatus};
+use crate::ledger::{Entry, Ledger, LedgerStatus, RETENTION_DEFAULT};
 use crate::trust::{JobRefusal, Trust};
 use saltern_states::{SaltSettings, policy};
 use saltern_wire::agent::IgnoreCause;
@@ -38,6 +38,7 @@ use saltern_wire::pillar::PillarVersion;
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{JobId, LogicalTime, Value};
 use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
 
 /// The maximum number of finished pure jobs (jobs without side effects) whose ids are remembered in
 /// memory, so that a repeated offer does not run them again.
@@ -190,6 +191,8 @@ pub struct Rules {
     /// The settings of the Salt bridge, which runs functions through an installed Salt, and of
     /// shadow mode, in which the minion refuses jobs that change the host.
     pub salt: SaltSettings,
+    /// The time for which a finished job is remembered after it has expired.
+    pub retention: Duration,
     /// The minion's number in the cluster, or `None` while its key is not accepted.
     ordinal: Option<Ordinal>,
     /// The contents of the job journal.
@@ -210,6 +213,7 @@ impl Rules {
         Self {
             trust,
             salt: SaltSettings::default(),
+            retention: RETENTION_DEFAULT,
             ordinal: None,
             ledger,
             pure_running: BTreeSet::new(),
@@ -235,8 +239,8 @@ impl Rules {
         self.ordinal = ordinal;
     }
 
-    /// Records the cluster time from a master's verified keepalive, and forgets jobs that no master
-    /// can offer any more.
+    /// Records the cluster time from a master's verified keepalive, and forgets the jobs whose
+    /// retention has ended.
     ///
     /// If the job journal was damaged, this instead returns a journal entry that makes it usable
     /// again. That entry bars all jobs created before this time, because they may already have run.
@@ -249,7 +253,7 @@ impl Rules {
             return vec![Action::Journal(vec![entry])];
         }
 
-        self.ledger.forget_old_jobs(self.time);
+        self.ledger.forget_old_jobs(self.time, self.retention);
         Vec::new()
     }
 

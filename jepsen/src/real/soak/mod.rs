@@ -1,9 +1,11 @@
 //! The parts that the soak test adds to a run: further hosts and servers, clients for the features
 //! that no other workload uses, and the measurement of processes.
 //!
-//! The first master and the first minion are never stopped, so no restart hides a leak in them.
-//! Jobs expire after a few minutes, so they are copied for the checkers before that.
+//! The cluster is restored from a backup early in the run. From then on, the first master and the
+//! first minion are measured and never stopped, so no restart hides a leak in them. Jobs expire
+//! after a few minutes, so they are copied for the checkers before that.
 
+mod restore;
 mod script;
 mod usage;
 
@@ -11,7 +13,8 @@ use super::client_context::ClientContext;
 use super::settle::{list_stored_jobs, read_job};
 use super::slapd::{PASSWORD, Slapd};
 use super::testbed::{Layout, Testbed};
-use super::workload::{WorkloadContext, schedules, stream};
+use super::workload::schedules::{self, RestoreTimes};
+use super::workload::{WorkloadContext, stream};
 use anyhow::Context;
 use saltern_api_types::JobState;
 use saltern_fleet::Environment;
@@ -41,6 +44,12 @@ const CHECKED_FUNCTIONS: [&str; 2] = ["test.echo", "cmd.run"];
 /// The large directories of a master's data.
 const MASTER_PARTS: &[&str] = &["log", "state", "snapshots", "statistics", "repositories"];
 
+/// The directories of a minion's data that fill up to a limit of their own.
+const MINION_PARTS: &[&str] = &[];
+
+/// The share of the run's time that passes before the restore, as a divisor.
+const RESTORE_AFTER: u32 = 6;
+
 /// The environment variable that sets the length of the healthy period, in seconds.
 const HEALTHY_VARIABLE: &str = "SALTERN_SOAK_HEALTHY_SECONDS";
 
@@ -55,8 +64,11 @@ pub(super) struct Soak {
     background: JoinSet<()>,
     /// The name of each feature, and the mean pause between its uses in seconds.
     features: Vec<(String, u64)>,
-    measured: Vec<Measured>,
-    _processes: (Process, SshHost, Daemon, Postgres, Slapd),
+    /// The restore, once it has happened.
+    restore: Option<RestoreTimes>,
+    /// The command that attaches the SSH host.
+    attach: Process,
+    _servers: (SshHost, Daemon, Postgres, Slapd),
 }
 
 /// Writes the drop-in files of the masters and minions into `dir`, before they start.
@@ -66,7 +78,7 @@ pub(super) async fn configure(layout: &Layout, dir: &Path) -> anyhow::Result<()>
     script::call(dir, &["configure", &layout.masters.to_string()]).await.map(drop)
 }
 
-/// Watches the cluster under its load before the first fault, for a quarter of `run_time` or for
+/// Watches the cluster under its load before the first fault, for a tenth of `run_time` or for
 /// the time in [`HEALTHY_VARIABLE`]. After a fault, alerts are right to fire for up to an hour.
 ///
 /// Fails as soon as an alert has fired or stays pending, or `saltern doctor` reports an error.
@@ -76,7 +88,7 @@ pub(super) async fn watch_health(
 ) -> anyhow::Result<()> {
     let length = match std::env::var(HEALTHY_VARIABLE) {
         Ok(text) => Duration::from_secs(text.parse::<u64>().context(HEALTHY_VARIABLE)?),
-        Err(_) => run_time / 4,
+        Err(_) => run_time / 10,
     };
 
     let begun = context.now();
@@ -141,33 +153,51 @@ impl Soak {
             features.push((name.to_owned(), pause.parse()?));
         }
 
-        let measured = measured_processes(testbed, &attach)?;
-        let _processes = (attach, host, stock, postgres, slapd);
-        Ok(Self { clients: JoinSet::new(), background, features, measured, _processes })
+        let _servers = (host, stock, postgres, slapd);
+        Ok(Self { clients: JoinSet::new(), background, features, restore: None, attach, _servers })
     }
 
-    /// Starts to use the features, to measure the processes and to copy jobs.
+    /// Starts to use the features and to copy jobs.
     pub(super) fn start(&mut self, workloads: &WorkloadContext) {
         let context = &workloads.client_context;
         for (stream, (feature, pause)) in (stream::FEATURES..).zip(self.features.drain(..)) {
             self.clients.spawn(script::run(context.clone(), feature, pause, stream));
-        }
-        for process in self.measured.drain(..) {
-            self.clients.spawn(process.run(context.clone()));
         }
         for master in 0..context.masters() {
             self.background.spawn(archive(workloads.clone(), master));
         }
     }
 
-    /// Waits for the last use of each feature. Call it after the run has stopped.
+    /// Restores the cluster and starts the measurement, if that is due after `elapsed` of the
+    /// `run_time`. Does so only once. Call it between two faults.
+    ///
+    /// Fails if the restore does.
+    pub(super) async fn restore_if_due(
+        &mut self,
+        testbed: &mut Testbed,
+        elapsed: Duration,
+        run_time: Duration,
+    ) -> anyhow::Result<()> {
+        if self.restore.is_some() || elapsed < run_time / RESTORE_AFTER {
+            return Ok(());
+        }
+
+        self.restore = Some(restore::restore(testbed).await.context("the restore")?);
+        for process in measured_processes(testbed, &self.attach)? {
+            self.clients.spawn(process.run(testbed.context.clone()));
+        }
+        Ok(())
+    }
+
+    /// Waits for the last use of each feature, and returns the times of the restore. Call it after
+    /// the run has stopped.
     ///
     /// Fails if the script could not be started, or if a measured process has exited.
-    pub(super) async fn finish(&mut self) -> anyhow::Result<()> {
+    pub(super) async fn finish(&mut self) -> anyhow::Result<RestoreTimes> {
         while let Some(result) = self.clients.join_next().await {
             result??;
         }
-        Ok(())
+        self.restore.clone().context("the run has ended before its restore")
     }
 }
 
@@ -187,7 +217,7 @@ fn measured_processes(testbed: &Testbed, attach: &Process) -> anyhow::Result<Vec
             name: minion.id.clone(),
             pid: minion.process.as_ref().context("the first minion is stopped")?.id(),
             data: Some(minion.data()),
-            parts: &[],
+            parts: MINION_PARTS,
         },
         Measured { name: "ssh attach".into(), pid: attach.id(), data: None, parts: &[] },
     ])

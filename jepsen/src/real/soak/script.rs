@@ -41,6 +41,7 @@ pub(super) async fn run(
     let mut round = 0_u64;
     loop {
         context.sleep_random(&mut rng, 500 * pause_seconds..1_500 * pause_seconds).await;
+        let _permit = context.operation_permit().await;
         round += 1;
         let is_last = context.stop.is_cancelled();
         let started_at = context.now();

@@ -231,9 +231,20 @@ async fn read_cut_short(context: &ClientContext, jid: JobId) -> anyhow::Result<O
 ///
 /// Fails if the marker files or the first master's jobs cannot be read.
 pub async fn read_all(context: &ClientContext) -> anyhow::Result<()> {
+    for op in wait_for_reactions(context).await? {
+        context.history.note("disk", op, 0, context.now());
+    }
+    Ok(())
+}
+
+/// Waits until every reaction that is due has run, for at most [`CATCH_UP_TIMEOUT`]. Returns what
+/// became of each reaction so far.
+///
+/// Fails like [`read_all`].
+pub async fn wait_for_reactions(context: &ClientContext) -> anyhow::Result<Vec<Op>> {
     let deadline = context.now() + CATCH_UP_TIMEOUT;
     let mut was_complete = false;
-    let records = loop {
+    loop {
         let starts = read_markers(context)?;
         let mut records = Vec::new();
         for job in crate::real::settle::list_jobs(context, 0).await? {
@@ -253,15 +264,10 @@ pub async fn read_all(context: &ClientContext) -> anyhow::Result<()> {
 
         // A second job for the same event may still be open, so read once more after all jobs.
         if (is_complete && was_complete) || context.now() > deadline {
-            break records;
+            return Ok(records);
         }
         was_complete = is_complete;
         tokio::time::sleep(POLL_INTERVAL).await;
         crate::real::settle::wait_until_settled(context).await;
-    };
-
-    for op in records {
-        context.history.note("disk", op, 0, context.now());
     }
-    Ok(())
 }

@@ -23,7 +23,8 @@ use saltern_wire::io::Clock;
 use saltern_wire::job::Progress;
 use saltern_wire::{JobId, Map, Value};
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// The file in the run's directory that has one line for each start: the minion, the job id as the
@@ -58,9 +59,21 @@ pub struct Schedules {
     period_seconds: u64,
     /// The jobs that have been read after they were done.
     finished: BTreeMap<JobId, JobView>,
+    /// The restore, if the run has had one.
+    pub restore: Option<RestoreTimes>,
 }
 
-fn now_ms() -> u64 {
+/// The times of a restore, in Unix milliseconds.
+#[derive(Debug, Clone)]
+pub struct RestoreTimes {
+    /// The due times of the runs whose results may have reached the old masters after the backup.
+    pub lost_ms: RangeInclusive<u64>,
+    /// The time at which the restored cluster was unfrozen.
+    pub unfrozen_ms: u64,
+}
+
+/// Returns the wall time in Unix milliseconds.
+pub(in crate::real) fn now_ms() -> u64 {
     SystemClock::new().wall_unix_micros() / 1_000
 }
 
@@ -105,7 +118,8 @@ impl Schedules {
             "seconds": OWN_PERIODS * period_seconds, "missed": "all", "maxrunning": UNLIMITED,
         });
         change_own_schedules(workloads, "schedule.add", own).await?;
-        Ok(Self { from_ms: now_ms() + CLOCK_ERROR_MS, period_seconds, finished: BTreeMap::new() })
+        let from_ms = now_ms() + CLOCK_ERROR_MS;
+        Ok(Self { from_ms, period_seconds, finished: BTreeMap::new(), restore: None })
     }
 
     /// Waits until every occurrence up to now has run, stops all schedules, and records in the
@@ -167,6 +181,14 @@ impl Schedules {
                     active_ms: active_ms.clone(),
                     skipping,
                 }));
+
+                // A minion's own schedule goes on while the masters are down or frozen.
+                if let Some(RestoreTimes { lost_ms, unfrozen_ms }) = &self.restore {
+                    let until_ms = if name == OWN { lost_ms.end() } else { unfrozen_ms };
+                    let due_ms = *lost_ms.start()..=*until_ms;
+                    let minion = minion.clone();
+                    timetables.push(Fact::Excused { schedule: name.into(), minion, due_ms });
+                }
             }
         }
         timetables
@@ -209,13 +231,17 @@ impl Schedules {
         // The last line may be incomplete, because runs are still starting.
         let markers = std::fs::read_to_string(context.dir.join(MARKERS))?;
         let mut unknown = Vec::new();
+        let mut lost = BTreeSet::new();
         for line in markers.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')) {
             let (run, time) = line.rsplit_once(' ').context("a marker has no time")?;
             let clock_ms: u64 = time.parse()?;
+            let may_be_lost =
+                self.restore.as_ref().is_some_and(|restore| restore.lost_ms.contains(&clock_ms));
             match occurrences.get(run) {
                 Some(found) => facts.extend(
                     found.iter().cloned().map(|occurrence| Fact::Started { occurrence, clock_ms }),
                 ),
+                None if may_be_lost && lost.insert(run) => {}
                 None => unknown.push(line.to_owned()),
             }
         }

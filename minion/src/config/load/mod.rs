@@ -253,6 +253,9 @@ pub(crate) fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, C
     if let Some(seconds) = keys.outbox_age_seconds_max {
         config.outbox_age_max = Duration::from_secs(seconds);
     }
+    if let Some(seconds) = keys.journal_keep_seconds {
+        config.journal_retention = Duration::from_secs(seconds);
+    }
     if let Some(jobs) = keys.jobs_running_max {
         config.jobs_running_max = usize::try_from(jobs.clamp(1, 10_000)).unwrap_or(1);
     }
