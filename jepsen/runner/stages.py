@@ -144,6 +144,11 @@ STAGES = (
     Stage("mixes", "mixes of faults on real processes", ("real consensus::mix::*",)),
     Stage("everything", "all capabilities at once, under faults", ("real everything::*",)),
     Stage("consensus", "quorum, snapshots, disks, clocks and regions", ("real consensus::*",)),
+    Stage(
+        "upgrade",
+        "builds a made-up next version, and upgrades a cluster to it",
+        ("real members::upgrade::*_with_other_code_*",),
+    ),
     Stage("members", "membership, backups, recovery, upgrades and drills", ("real members::*",)),
     Stage("minions", "failover, transports, beacons and schedules", ("real minions::*",)),
     Stage("jobs", "jobs, batches, returners and files", ("real jobs::*", "real files::*")),

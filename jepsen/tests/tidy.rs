@@ -684,6 +684,16 @@ fn every_script_is_executable() {
     );
 }
 
+#[test]
+fn the_patch_of_the_made_up_next_version_still_applies() {
+    let mut git = std::process::Command::new("git");
+    git.args(["apply", "--check", "-p0", "jepsen/upgrade/next.patch"]);
+
+    let output = git.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).output().expect("git");
+
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
 /// Returns a complaint for each action in a workflow that is named by a tag or a branch, which its
 /// author can move.
 fn unpinned_actions(files: &[File]) -> Vec<String> {

@@ -1,11 +1,14 @@
 //! A rolling upgrade to a version with a higher feature level, while jobs, a schedule and an
 //! orchestration run. Nothing may be lost or run twice.
 //!
-//! The new version is this build with `SALTERN_NEXT_LEVEL`. The old one is in the directory
-//! `SALTERN_OLD_PROGRAMS`, or else is this build without that switch. The test prints the longest
-//! pause between two writes, but does not judge it.
+//! In the first test, the new version is this build with `SALTERN_NEXT_LEVEL`. The old one is in
+//! the directory `SALTERN_OLD_PROGRAMS`, or else is this build without that switch. The second test
+//! compiles a version with other code, and also checks what differs between the two.
+//!
+//! The tests print the longest pause between two writes, but do not judge it.
 
-use crate::support::old_programs;
+use crate::support::machine::REPOSITORY;
+use crate::support::{old_programs, programs_in};
 use anyhow::{Context, ensure};
 use saltern_api_types::ClusterStatus;
 use saltern_api_types::endpoints::{ChangeSetting, Endpoint, ShowClusterStatus};
@@ -23,7 +26,8 @@ use saltern_wire::cast;
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::io::Clock;
 use serde_json::json;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -42,7 +46,7 @@ const STEPS: usize = 10;
 /// The interval of the schedule, in seconds.
 const SCHEDULE_SECONDS: u64 = 2;
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 enum Version {
     Old,
     New,
@@ -59,7 +63,21 @@ enum Stop {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upgrade_loses_nothing_and_can_be_undone_until_activation() -> anyhow::Result<()> {
-    let mut upgrade = Upgrade::start().await?;
+    upgrade_under_load(Upgrade::start(old_programs()?, None).await?).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_upgrade_to_a_build_with_other_code_loses_nothing() -> anyhow::Result<()> {
+    let script = format!("{REPOSITORY}/jepsen/upgrade/build");
+    let output = Command::new(&script).stderr(Stdio::inherit()).output()?;
+    ensure!(output.status.success(), "{script} failed");
+    let patched = programs_in(Path::new(String::from_utf8(output.stdout)?.trim()));
+
+    upgrade_under_load(Upgrade::start(Binaries::find()?, Some(patched)).await?).await
+}
+
+/// Upgrades, goes back, upgrades again and activates the level, and then checks all the work.
+async fn upgrade_under_load(mut upgrade: Upgrade) -> anyhow::Result<()> {
     let orchestration = upgrade.start_automations()?;
     let stop = CancellationToken::new();
     let client = || upgrade.test.cluster.client_of(&MASTERS);
@@ -68,16 +86,21 @@ async fn an_upgrade_loses_nothing_and_can_be_undone_until_activation() -> anyhow
 
     // Upgrade all masters and one minion. The level is offered, but does not rise by itself.
     upgrade.roll(Version::New, Stop::Drained).await?;
-    upgrade.upgrade_minion(1).await?;
+    upgrade.restart_minion(1, Version::New).await?;
     upgrade.wait_for_offer().await?;
 
     // Go back, and upgrade again.
     upgrade.roll(Version::Old, Stop::Signalled).await?;
+    upgrade.restart_minion(1, Version::Old).await?;
     upgrade.roll(Version::New, Stop::Signalled).await?;
-    upgrade.upgrade_minion(0).await?;
+    upgrade.restart_minion(1, Version::New).await?;
 
+    // The other minion keeps the old version until after the activation.
     upgrade.check_activation().await?;
+    upgrade.check_new_setting().await?;
     upgrade.check_old_version_refuses().await?;
+    upgrade.restart_minion(0, Version::New).await?;
+    upgrade.check_new_function()?;
 
     stop.cancel();
     println!("{} writes", writes.await??);
@@ -94,6 +117,11 @@ async fn an_upgrade_loses_nothing_and_can_be_undone_until_activation() -> anyhow
 /// A cluster that is being upgraded.
 struct Upgrade {
     test: RealCluster,
+    old: Binaries,
+    /// The programs with `jepsen/upgrade/next.patch`, if those are the new version.
+    patched: Option<Binaries>,
+    /// The version that each minion runs.
+    minions: [Version; MINIONS],
     /// The number of the orchestration's steps that may end.
     released_steps: usize,
     /// The longest time between two acknowledged writes since the current round of restarts began.
@@ -102,15 +130,16 @@ struct Upgrade {
 
 impl Upgrade {
     /// Starts a cluster of the old version.
-    async fn start() -> anyhow::Result<Self> {
+    async fn start(old: Binaries, patched: Option<Binaries>) -> anyhow::Result<Self> {
         let options = RealClusterOptions {
             masters: MASTERS.len(),
             minions: MINIONS,
-            programs: Some(old_programs()?),
+            programs: Some(old.clone()),
             ..RealClusterOptions::default()
         };
         let test = RealCluster::start_with(options).await?;
-        Ok(Self { test, released_steps: 0, pause_ms: Arc::default() })
+        let minions = [Version::Old; MINIONS];
+        Ok(Self { test, old, patched, minions, released_steps: 0, pause_ms: Arc::default() })
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -182,6 +211,12 @@ impl Upgrade {
             if stop == Stop::Drained {
                 self.saltern(&MASTERS, &format!("cluster undrain {name} --yes"))?;
             }
+
+            match version {
+                _ if number == leader => {}
+                Version::Old => self.check_mixed_masters(number, leader).await?,
+                Version::New => self.check_mixed_masters(leader, number).await?,
+            }
         }
 
         // Wait for one more write, so that a pause which has not ended yet is counted too.
@@ -201,27 +236,108 @@ impl Upgrade {
         terminate(self.test.cluster.fleet.masters[number].process.take()).await
     }
 
+    /// Makes `version` the one that processes start with from now on.
+    fn install(&mut self, version: Version) -> anyhow::Result<()> {
+        let programs = match (version, &self.patched) {
+            (Version::Old, _) => self.old.clone(),
+            (Version::New, Some(patched)) => patched.clone(),
+            (Version::New, None) => Binaries::find()?,
+        };
+        self.test.cluster.fleet.set_binaries(programs);
+        Ok(())
+    }
+
     fn start_master(&mut self, number: usize, version: Version) -> anyhow::Result<()> {
         const SWITCH: &str = "SALTERN_NEXT_LEVEL";
+        self.install(version)?;
+
         let fleet = &mut self.test.cluster.fleet;
-        match version {
-            Version::Old => {
-                fleet.set_binaries(old_programs()?);
-                fleet.masters[number].environment.remove(SWITCH);
-            }
-            Version::New => {
-                fleet.set_binaries(Binaries::find()?);
-                fleet.masters[number].environment.insert(SWITCH.into(), "1".into());
-            }
+        fleet.masters[number].environment.remove(SWITCH);
+        if version == Version::New && self.patched.is_none() {
+            fleet.masters[number].environment.insert(SWITCH.into(), "1".into());
         }
         Ok(fleet.start_master(number)?)
     }
 
-    async fn upgrade_minion(&mut self, number: usize) -> anyhow::Result<()> {
-        let fleet = &mut self.test.cluster.fleet;
-        terminate(fleet.minions[number].process.take()).await?;
-        fleet.set_binaries(Binaries::find()?);
-        Ok(fleet.start_minion(number)?)
+    async fn restart_minion(&mut self, number: usize, version: Version) -> anyhow::Result<()> {
+        terminate(self.test.cluster.fleet.minions[number].process.take()).await?;
+        self.install(version)?;
+        self.minions[number] = version;
+        Ok(self.test.cluster.fleet.start_minion(number)?)
+    }
+
+    /// Uses the differences of the patched version through the masters `old` and `new`, and checks
+    /// that all masters still have the same state.
+    async fn check_mixed_masters(&mut self, old: usize, new: usize) -> anyhow::Result<()> {
+        if self.patched.is_none() {
+            return Ok(());
+        }
+
+        // The new master proposes this setting, so every replica has to refuse it alike.
+        for (via, words) in [(old, "unknown setting"), (new, "feature level has no setting")] {
+            let result = self.saltern(&[via], "config set motto onward");
+            let error = result.err().context("the setting was accepted too early")?.to_string();
+            ensure!(error.contains(words), "{error}");
+        }
+
+        self.check_new_function()?;
+        self.wait_for_equal_states().await
+    }
+
+    /// Checks through each master that exactly the patched minions have the new function.
+    fn check_new_function(&self) -> anyhow::Result<()> {
+        if self.patched.is_none() {
+            return Ok(());
+        }
+
+        for via in MASTERS {
+            for (minion, version) in self.test.cluster.fleet.minions.iter().zip(self.minions) {
+                let call = ["run", "--timeout", "2m", &minion.id, "test.double", "ha"];
+                let output = self.test.saltern(&[via], &call)?;
+                let text = describe_output(&output);
+                let is_right = match version {
+                    Version::Old => !output.status.success() && text.contains("is not available"),
+                    Version::New => output.status.success() && text.contains("haha"),
+                };
+                ensure!(is_right, "{version:?} minion through master {via}: {text}");
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the activated level allows the patched version's setting, and that the old
+    /// command line and the old minion still work.
+    async fn check_new_setting(&mut self) -> anyhow::Result<()> {
+        if self.patched.is_none() {
+            return Ok(());
+        }
+
+        self.saltern(&MASTERS, "config set motto onward")?;
+        self.install(Version::Old)?;
+        ensure!(self.saltern(&MASTERS, "--consistent config get motto")?.contains("onward"));
+        self.saltern(&MASTERS, "audit --verify")?;
+        self.check_new_function()?;
+        self.wait_for_equal_states().await
+    }
+
+    /// Waits until the masters have compared their hashes, which cover every earlier log entry.
+    /// Fails if they differ.
+    async fn wait_for_equal_states(&self) -> anyhow::Result<()> {
+        let mut client = self.test.cluster.client_of(&MASTERS);
+        let applied = client.send(ShowClusterStatus.consistent()).await?.log_index.0 as f64;
+        for number in MASTERS {
+            Wait::here()
+                .within(SETTLE_TIMEOUT)
+                .until_ok(async || {
+                    let checked = self.test.metric(number, "saltern_state_checked_index")?;
+                    ensure!(checked >= applied, "entry {applied} is not compared yet");
+                    Ok(())
+                })
+                .await?;
+            let differs_at = self.test.metric(number, "saltern_state_divergence_index")?;
+            ensure!(differs_at == 0.0, "the masters' states differ at entry {differs_at}");
+        }
+        Ok(())
     }
 
     /// Waits until the master `number` serves, and every master reports that one may fail.

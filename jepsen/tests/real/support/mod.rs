@@ -15,18 +15,23 @@ pub mod shell;
 pub mod ssh_host;
 
 use saltern_fleet::binaries::Binaries;
-use std::path::PathBuf;
+use std::path::Path;
 
 /// Returns the programs of the release in the directory `SALTERN_OLD_PROGRAMS`. Without that
 /// variable, returns the programs of this build.
 pub fn old_programs() -> anyhow::Result<Binaries> {
-    let Some(dir) = std::env::var_os("SALTERN_OLD_PROGRAMS").map(PathBuf::from) else {
-        return Ok(Binaries::find()?);
-    };
-    Ok(Binaries {
+    match std::env::var_os("SALTERN_OLD_PROGRAMS") {
+        Some(dir) => Ok(programs_in(Path::new(&dir))),
+        None => Ok(Binaries::find()?),
+    }
+}
+
+/// Returns the programs in the directory `dir`, with the static minion as the minion.
+pub fn programs_in(dir: &Path) -> Binaries {
+    Binaries {
         cli: dir.join("saltern"),
         master: dir.join("saltern-master"),
         minion: dir.join("saltern-minion-x86_64"),
         swarm: dir.join("saltern-swarm"),
-    })
+    }
 }
