@@ -555,6 +555,7 @@ impl AgentLoop {
         self.core.frames_refused.handle_ended();
         let reconnect_window = connection.vitals.reconnect_window();
         let was_silent = connection.vitals.is_silent(now);
+        let is_standby_alive = connection.vitals.is_outlived_by_standby();
         drop(connection);
         self.core.handle_session_over();
 
@@ -581,7 +582,7 @@ impl AgentLoop {
 
         // Switch to the standby session. If none is ready, continue any dial that was meant for it.
         self.is_pinned = false;
-        if !self.promote(move_reason, reconnect_window, now) {
+        if !self.promote(move_reason, reconnect_window, is_standby_alive, now) {
             self.move_reason = Some(move_reason);
             self.adopt_dialling();
             // Thousands of minions may have lost this master at the same moment. Spread their

@@ -620,16 +620,23 @@ impl AgentLoop {
         let standby_master = connection.certificate.master;
         let is_acceptable = *preferred || request.reason != MoveReason::Failback;
         if *accepted && is_acceptable && request.to.is_none_or(|to| to == standby_master) {
-            self.begin_takeover(request.reason, request.deadline, now);
+            let is_known_alive = true;
+            self.begin_takeover(request.reason, request.deadline, is_known_alive, now);
         }
     }
 
     /// Starts turning the idle standby session into the primary session. The takeover must be
-    /// complete by `deadline`.
-    fn begin_takeover(&mut self, reason: MoveReason, deadline: Duration, now: Duration) {
+    /// complete by `deadline`. The standby master `is_known_alive` if it has asked for the move.
+    fn begin_takeover(
+        &mut self,
+        reason: MoveReason,
+        deadline: Duration,
+        is_known_alive: bool,
+        now: Duration,
+    ) {
         let Standby::Open { connection, purpose, .. } = &mut self.standby else { return };
         *purpose = StandbyPurpose::Takeover { reason, by: deadline };
-        connection.vitals.handle_promoted(Duration::ZERO, now);
+        connection.vitals.handle_promoted(Duration::ZERO, is_known_alive, now);
         connection.send(ToMaster::Role(SessionRole::Primary { moved: Some(reason) }));
     }
 
@@ -647,7 +654,8 @@ impl AgentLoop {
             && request.to.is_none_or(|to| to == connection.certificate.master)
         {
             if matches!(purpose, StandbyPurpose::Standby { .. }) {
-                self.begin_takeover(request.reason, request.deadline, now);
+                let is_known_alive = false;
+                self.begin_takeover(request.reason, request.deadline, is_known_alive, now);
             }
             return;
         }
@@ -714,6 +722,7 @@ impl AgentLoop {
 
     /// Makes the standby session the primary one immediately, after the primary session was lost.
     /// `reconnect_window` is the time that the other masters need for the lost master's minions.
+    /// The standby master `is_known_alive` if it has spoken since the lost master failed.
     ///
     /// Returns `false` if there is no usable standby session, or if the minion's master list is not
     /// proven to be the newest.
@@ -721,6 +730,7 @@ impl AgentLoop {
         &mut self,
         reason: MoveReason,
         reconnect_window: Duration,
+        is_known_alive: bool,
         now: Duration,
     ) -> bool {
         if self.standby.ready().is_none() || !self.core.has_newest_master_list(now) {
@@ -736,7 +746,7 @@ impl AgentLoop {
         // Tell the master about the new role. A session that is taking over has already done so,
         // and is subscribing to the fan-out.
         if matches!(purpose, StandbyPurpose::Standby { .. }) {
-            connection.vitals.handle_promoted(reconnect_window, now);
+            connection.vitals.handle_promoted(reconnect_window, is_known_alive, now);
             if !connection.send(ToMaster::Role(SessionRole::Primary { moved: Some(reason) })) {
                 return false;
             }

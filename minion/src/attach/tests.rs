@@ -576,10 +576,40 @@ fn a_standby_session_is_silent_between_its_pings_and_is_checked_when_it_is_promo
     assert_eq!(pings, [2, 8, 28, 73, 118]);
 
     let crowd = seconds(2);
-    vitals.handle_promoted(crowd, seconds(130));
+    let is_known_alive = false;
+    vitals.handle_promoted(crowd, is_known_alive, seconds(130));
     assert_eq!(vitals.poll(seconds(130)), LivenessAction::Ping(6));
     assert_eq!(vitals.poll(seconds(135)), LivenessAction::Fine);
     assert!(matches!(vitals.poll(seconds(136)), LivenessAction::Gone(_)));
+}
+
+#[test]
+fn a_promoted_master_that_is_known_to_be_alive_has_as_long_for_a_pong_as_for_the_grant() {
+    let mut vitals = Vitals::of_standby(TIMEOUTS, seconds(0));
+    let crowd = seconds(2);
+    let is_known_alive = true;
+    vitals.handle_promoted(crowd, is_known_alive, seconds(0));
+
+    let gone =
+        (0..30).map(seconds).find(|now| matches!(vitals.poll(*now), LivenessAction::Gone(_)));
+    assert_eq!(gone, Some(crowd + GRANT_WITHIN));
+}
+
+#[test]
+fn only_a_standby_master_that_speaks_after_the_failure_has_outlived_the_master() {
+    let mut vitals = vitals();
+    vitals.handle_subscribed(seconds(0));
+    assert_eq!(vitals.poll(seconds(2)), LivenessAction::Ping(1));
+    vitals.handle_standby_pong(seconds(2));
+    assert!(!vitals.is_outlived_by_standby(), "both masters may freeze after a routine pong");
+
+    vitals.handle_reported_down(Duration::ZERO, seconds(2));
+    assert!(vitals.is_outlived_by_standby());
+    vitals.handle_keepalive(&keepalive(5_000, true), seconds(2));
+    assert!(!vitals.is_outlived_by_standby(), "the report is refuted");
+
+    vitals.handle_standby_pong(seconds(8));
+    assert!(vitals.is_outlived_by_standby(), "the master is silent by now");
 }
 
 #[test]

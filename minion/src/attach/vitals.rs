@@ -419,16 +419,34 @@ impl Vitals {
         }
     }
 
+    /// Returns whether the standby master has reported this master as down, or has answered while
+    /// this one was silent, and this master has not refuted that since.
+    ///
+    /// If so, the standby master has not failed together with this one. A routine pong does not
+    /// show that, because it may have been sent just before both failed.
+    pub fn is_outlived_by_standby(&self) -> bool {
+        self.required_pong.is_some_and(|required| match required.doubt {
+            Doubt::ReportedDown | Doubt::Outpaced => true,
+            Doubt::Promoted | Doubt::JobOverdue => false,
+        })
+    }
+
     /// Records that this standby session has become the primary session.
     ///
     /// The session was pinged only rarely, so the master must now answer a ping in time. It gets
     /// the extra time `crowd`, in which it admits the other minions that switch with this one. The
     /// grant for its fan-out must also arrive in time.
-    pub fn handle_promoted(&mut self, crowd: Duration, now: Duration) {
+    ///
+    /// A master that `is_known_alive` can only be busy, so it has as long for the pong as for the
+    /// grant.
+    pub fn handle_promoted(&mut self, crowd: Duration, is_known_alive: bool, now: Duration) {
         self.heard_at = now + crowd;
         self.keepalive_interval = Some(KEEPALIVE_INTERVAL_DEFAULT);
         self.setup_deadline = Some((now + crowd + GRANT_WITHIN, SetupStep::Grant));
-        self.require_pong(Doubt::Promoted, now + crowd + self.timeouts.ping_timeout, now);
+
+        let least = if is_known_alive { GRANT_WITHIN } else { Duration::ZERO };
+        let timeout = self.timeouts.ping_timeout.max(least);
+        self.require_pong(Doubt::Promoted, now + crowd + timeout, now);
     }
 
     /// Makes the next poll ping the master, which has to answer by `due`. Does nothing if an answer
