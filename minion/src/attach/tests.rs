@@ -684,6 +684,45 @@ fn a_master_without_quorum_is_left_for_one_that_may_have_it() {
     );
 }
 
+#[test]
+fn a_report_of_no_quorum_is_checked_with_one_ping_before_it_counts() {
+    // Each case: the quorum in the pongs after the report, if they arrive, and the seconds in which
+    // the minion would leave.
+    for (answer, expected) in
+        [(Some(true), vec![]), (None, vec![]), (Some(false), vec![37, 44, 51, 58])]
+    {
+        let mut vitals = Vitals::of_standby(TIMEOUTS, seconds(0));
+        vitals.handle_key_status(false, seconds(0));
+
+        let mut pings = Vec::new();
+        let mut departures = Vec::new();
+        for at in 0..60 {
+            let now = seconds(at);
+            if at == 30 {
+                vitals.handle_pong(0, false, now);
+            }
+
+            match vitals.poll(now) {
+                LivenessAction::Ping(sequence) => {
+                    pings.push(at);
+                    let quorum = if at < 30 { Some(true) } else { answer };
+                    if let Some(quorum) = quorum {
+                        vitals.handle_pong(sequence, quorum, now);
+                    }
+                }
+                LivenessAction::NoQuorum(_) => departures.push(at),
+                LivenessAction::Fine => {}
+                LivenessAction::Gone(reason) => panic!("{reason}"),
+            }
+            vitals.poll_stable(now);
+            assert!(vitals.deadline() > now, "the loop would spin at {now:?}");
+        }
+
+        assert_eq!(pings, [2, 8, 28, 35], "{answer:?}");
+        assert_eq!(departures, expected, "{answer:?}");
+    }
+}
+
 /// Checks how a minion treats a slot: the time at which a busy master tells it to dial again. A
 /// ticket reserves the slot. The last argument of `handle_slot` and `handle_failure` is the random
 /// number for jitter.

@@ -13,6 +13,9 @@
 //!   a keepalive says that a job waits for the minion  the session carries something in time
 //! ```
 //!
+//! One report of no quorum is a reason for a ping too, because the loss may have been too short
+//! for the master to announce its end. The minion acts only on a second report.
+//!
 //! A routine ping keeps each session open through NAT and proxies, and measures the round trip. Its
 //! answer may take a minute while keepalives arrive, so a master that is only slow keeps its
 //! minions.
@@ -35,6 +38,14 @@ pub const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The period over which minions spread their departures from a master that has no quorum.
 pub const NO_QUORUM_SPREAD: Duration = Duration::from_secs(5);
+
+/// The time after a report of no quorum from which another report confirms it. An earlier one may
+/// be about the same short loss.
+const NO_QUORUM_CONFIRM_AFTER: Duration = Duration::from_secs(3);
+
+/// The time that the minion allows for the ping that confirms a report of no quorum. The ping goes
+/// out this long before the minion would leave, so that it does not delay the departure.
+const NO_QUORUM_PING_LEAD: Duration = Duration::from_secs(2);
 
 /// The time within which a master must report the status of the minion's key. The master either
 /// responds from memory, or first proposes the new key to the Raft log.
@@ -184,6 +195,15 @@ struct RequiredPong {
     doubt: Doubt,
 }
 
+/// A period in which every report of a master has said that it has no quorum.
+#[derive(Debug, Clone, Copy)]
+struct QuorumLoss {
+    /// The time of the first report, or of the last [`LivenessAction::NoQuorum`].
+    since: Duration,
+    /// Whether the master has repeated the report after [`NO_QUORUM_CONFIRM_AFTER`].
+    is_confirmed: bool,
+}
+
 /// The tracker of one attached master's signs of life: pongs, keepalives and its quorum. It decides
 /// when to ping the master and when to give up on it.
 #[derive(Debug, Clone)]
@@ -217,7 +237,7 @@ pub struct Vitals {
     /// The deadline for the next keepalive, and the timeout from which it was computed. `None` if
     /// no keepalives are expected.
     keepalive_due: Option<(Duration, Duration)>,
-    no_quorum_since: Option<Duration>,
+    quorum_loss: Option<QuorumLoss>,
     /// The deadline for the next step of setting up the session, and that step.
     setup_deadline: Option<(Duration, SetupStep)>,
     /// Whether the session has already been reported as stable.
@@ -246,7 +266,7 @@ impl Vitals {
             waiting_since: None,
             next_ping: now + FIRST_PING_INTERVALS[0].min(timeouts.ping_interval),
             keepalive_due: None,
-            no_quorum_since: None,
+            quorum_loss: None,
             setup_deadline: Some((now + KEY_STATUS_WITHIN, SetupStep::KeyStatus)),
             stable: false,
             receiving_since: None,
@@ -322,10 +342,21 @@ impl Vitals {
         self.with_grace(if_silent.unwrap_or(if_slow).min(if_slow), timeout)
     }
 
-    /// Returns the time of the next ping: the routine one, or one to a master that has gone silent.
+    /// Returns the time of the next ping: the routine one, one to a master that has gone silent, or
+    /// one that asks about the quorum.
     fn ping_due(&self) -> Duration {
         let silent_from = self.silent_from().filter(|_| self.waiting_since.is_none());
-        silent_from.map_or(self.next_ping, |silent_from| silent_from.min(self.next_ping))
+        let extra_pings = [silent_from, self.quorum_ping_due()];
+        extra_pings.into_iter().flatten().fold(self.next_ping, Duration::min)
+    }
+
+    /// Returns the time of the one ping that checks an unconfirmed report of no quorum. Returns
+    /// `None` if there is no such report, or if that ping has been sent.
+    fn quorum_ping_due(&self) -> Option<Duration> {
+        let loss = self.quorum_loss.filter(|loss| !loss.is_confirmed)?;
+        let delay = self.timeouts.no_quorum.saturating_sub(NO_QUORUM_PING_LEAD);
+        let due = loss.since + delay.max(NO_QUORUM_CONFIRM_AFTER);
+        (self.pinged_at < due).then_some(due)
     }
 
     /// Returns whether the next ping goes out at a random time. A ping in a batch measures the
@@ -487,7 +518,7 @@ impl Vitals {
     /// Returns whether the master has a quorum, according to its last pong or keepalive. Returns
     /// `true` if it has not reported yet.
     pub fn has_quorum(&self) -> bool {
-        self.no_quorum_since.is_none()
+        self.quorum_loss.is_none()
     }
 
     /// Records that the master has reported whether the minion's key is `accepted`. If it is, and
@@ -549,7 +580,13 @@ impl Vitals {
     }
 
     fn handle_quorum(&mut self, quorum: bool, now: Duration) {
-        self.no_quorum_since = if quorum { None } else { self.no_quorum_since.or(Some(now)) };
+        if quorum {
+            self.quorum_loss = None;
+            return;
+        }
+
+        let loss = self.quorum_loss.get_or_insert(QuorumLoss { since: now, is_confirmed: false });
+        loss.is_confirmed |= now >= loss.since + NO_QUORUM_CONFIRM_AFTER;
     }
 
     /// Returns `true` exactly once, when the session has lasted long enough to count as stable.
@@ -603,10 +640,12 @@ impl Vitals {
         }
 
         // The master is alive, but it may have been without a quorum for too long.
-        match self.no_quorum_since {
-            Some(since) if now.saturating_sub(since) >= self.timeouts.no_quorum => {
+        match self.quorum_loss {
+            Some(QuorumLoss { since, is_confirmed: true })
+                if now.saturating_sub(since) >= self.timeouts.no_quorum =>
+            {
                 // Restart the timer, so that this is reported again after another timeout.
-                self.no_quorum_since = Some(now);
+                self.quorum_loss = Some(QuorumLoss { since: now, is_confirmed: true });
                 LivenessAction::NoQuorum(now.saturating_sub(since))
             }
             Some(_) | None => LivenessAction::Fine,
@@ -654,7 +693,7 @@ impl Vitals {
     /// Returns the time at which the tracker should next be polled.
     pub fn deadline(&self) -> Duration {
         let mut deadline = self.next_liveness_deadline();
-        if let Some(since) = self.no_quorum_since {
+        if let Some(QuorumLoss { since, is_confirmed: true }) = self.quorum_loss {
             deadline = deadline.min(since + self.timeouts.no_quorum);
         }
         if !self.stable {
