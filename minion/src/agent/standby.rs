@@ -532,30 +532,27 @@ impl AgentLoop {
                     self.standby_credit = Some(bytes);
                     ConnectionAction::Stay
                 }
-
-                // The remaining messages are protocol errors on an idle standby session.
-                ToMinion::Keepalive(_) => ConnectionAction::Leave(
-                    "protocol error: the master sent a keepalive on the standby connection".into(),
-                ),
-                ToMinion::Credit { .. } => ConnectionAction::Leave(
-                    "protocol error: the master requested job results on the standby connection"
-                        .into(),
-                ),
                 message @ (ToMinion::Grant(_)
                 | ToMinion::Rekey(_)
                 | ToMinion::Offer(_)
                 | ToMinion::ReadOutput(_)
-                | ToMinion::Reply { .. }) => {
-                    if takeover_reason.is_some() {
-                        self.core.handle_message(connection, message, now)
-                    } else {
-                        ConnectionAction::Leave(
-                            "protocol error: the master sent a message for the primary connection \
-                             on the standby connection"
-                                .into(),
-                        )
-                    }
+                | ToMinion::Reply { .. })
+                    if takeover_reason.is_some() =>
+                {
+                    self.core.handle_message(connection, message, now)
                 }
+
+                ToMinion::Keepalive(_)
+                | ToMinion::Credit { .. }
+                | ToMinion::Grant(_)
+                | ToMinion::Rekey(_)
+                | ToMinion::Offer(_)
+                | ToMinion::ReadOutput(_)
+                | ToMinion::Reply { .. } => ConnectionAction::Leave(
+                    "protocol error: the master sent a message for the primary connection on the \
+                     standby connection"
+                        .into(),
+                ),
             },
             ConnectionEvent::Subscribed => {
                 connection.vitals.handle_subscribed(now);
