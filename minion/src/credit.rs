@@ -9,13 +9,11 @@
 //! - **Credit** covers anything larger. The minion requests it with a `Want` message, and the
 //!   master serves its minions in turn.
 //!
-//! A master that supports credit announces this before it grants access to its fan-out. Until one
-//! of the two happens, the minion uses only the window, so it never floods a master with its outbox
-//! on reconnecting.
+//! A master announces that it takes requests with a credit of 0 bytes, when it admits the minion.
+//! Until then, the minion uses only the window.
 //!
-//! **Invariants.** There is no limit for a master that does not support credit. At most one `Want`
-//! is outstanding. Bytes charged to the window are released when their call ends, whatever its
-//! result. Credit is spent only once.
+//! **Invariants.** At most one `Want` is outstanding. Bytes charged to the window are released when
+//! their call ends, whatever its result. Credit is spent only once.
 
 use saltern_wire::cast;
 use saltern_wire::limits::RETURN_WINDOW_BYTES;
@@ -26,22 +24,8 @@ use saltern_wire::limits::RETURN_WINDOW_BYTES;
 pub enum CreditCharge {
     /// The call occupies this many bytes of the window until it ends.
     Window(usize),
-    /// Nothing is released when the call ends. Either it spent credit, or the master sets no limit.
+    /// The call has spent credit, so nothing is released when it ends.
     Spent,
-}
-
-/// Whether a master supports credit, the flow control in which a minion asks for permission before
-/// it sends large returns.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum CreditSupport {
-    /// The master has sent neither a credit message nor the keys for its broadcasts (the fan-out
-    /// grant) yet.
-    #[default]
-    Unknown,
-    /// The master has sent a credit message.
-    Yes,
-    /// The master runs an older version without credit.
-    No,
 }
 
 /// The flow control for job returns in one session with a master. The minion may always have a
@@ -49,7 +33,8 @@ enum CreditSupport {
 /// master allows it to send.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Credit {
-    support: CreditSupport,
+    /// Whether the master has sent its first credit, and so takes requests for more.
+    is_announced: bool,
     /// The bytes of calls in flight that count against `RETURN_WINDOW_BYTES`, the amount that may
     /// be sent without the master's permission.
     window_used: usize,
@@ -62,11 +47,7 @@ pub struct Credit {
 impl Credit {
     /// Returns the maximum number of bytes that the next call may carry.
     pub fn available_bytes(&self) -> usize {
-        if self.support == CreditSupport::No {
-            usize::MAX
-        } else {
-            self.window_free().max(self.credit_left)
-        }
+        self.window_free().max(self.credit_left)
     }
 
     fn window_free(&self) -> usize {
@@ -77,9 +58,6 @@ impl Credit {
     /// window of unacknowledged bytes if it fits there, and otherwise to the extra bytes that the
     /// master has allowed.
     pub fn charge(&mut self, bytes: usize) -> CreditCharge {
-        if self.support == CreditSupport::No {
-            return CreditCharge::Spent;
-        }
         if bytes <= self.window_free() {
             self.window_used += bytes;
             return CreditCharge::Window(bytes);
@@ -100,27 +78,18 @@ impl Credit {
     /// Records that the master allows `bytes` more bytes of returns to be sent. This replaces any
     /// unspent credit.
     pub fn handle_credit(&mut self, bytes: u64) {
-        self.is_requested &= self.support != CreditSupport::Yes;
-        self.support = CreditSupport::Yes;
+        self.is_announced = true;
+        self.is_requested = false;
         self.credit_left = cast::saturating::<usize>(bytes);
-    }
-
-    /// Records that the master has granted access to its broadcasts. A master that supports
-    /// credit-based flow control sends a credit message before that, so a master that has sent none
-    /// does not support it.
-    pub fn handle_grant(&mut self) {
-        if self.support == CreditSupport::Unknown {
-            self.support = CreditSupport::No;
-        }
     }
 
     /// Returns the number of bytes for which to request the master's permission (credit), given
     /// that `waiting` bytes of returns cannot be sent now. Marks the request as outstanding.
     ///
-    /// Returns `None` if nothing is waiting, a request is already outstanding, or the master is not
-    /// known to support credit.
+    /// Returns `None` if nothing is waiting, a request is already outstanding, or the master does
+    /// not take requests yet.
     pub fn request_credit(&mut self, waiting: u64) -> Option<u64> {
-        if self.support != CreditSupport::Yes || self.is_requested || waiting == 0 {
+        if !self.is_announced || self.is_requested || waiting == 0 {
             return None;
         }
         self.is_requested = true;
@@ -133,16 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_master_without_credit_support_sets_no_limit() {
-        let mut credit = Credit::default();
-        credit.handle_grant();
-        assert_eq!(credit.available_bytes(), usize::MAX);
-        assert_eq!(credit.charge(1 << 20), CreditCharge::Spent);
-        assert_eq!((credit.available_bytes(), credit.request_credit(1)), (usize::MAX, None));
-    }
-
-    #[test]
-    fn only_the_window_is_used_until_credit_support_is_known() {
+    fn only_the_window_is_used_until_the_master_announces_credit() {
         let mut credit = Credit::default();
         assert_eq!(
             (credit.available_bytes(), credit.request_credit(1 << 20)),
@@ -150,7 +110,6 @@ mod tests {
         );
         let early = credit.charge(1_000);
         credit.handle_credit(0);
-        credit.handle_grant();
         assert_eq!(
             (credit.available_bytes(), credit.request_credit(1 << 20)),
             (RETURN_WINDOW_BYTES - 1_000, Some(1 << 20))

@@ -484,12 +484,6 @@ impl AgentCore {
         (bytes + parts * RETURN_PART_OVERHEAD_BYTES as u64).saturating_sub(in_flight.sum())
     }
 
-    /// Records that the master has granted access to its broadcasts. A master that has not
-    /// announced flow control for returns by then does not use it.
-    pub(super) fn handle_grant(&mut self) {
-        self.calls.credit.handle_grant();
-    }
-
     /// Records that the master allows the minion to send `bytes` bytes of job returns.
     pub(super) fn handle_credit(&mut self, bytes: u64) {
         self.calls.credit.handle_credit(bytes);

@@ -220,7 +220,6 @@ impl AgentCore {
                 ))
             }
             ToMinion::Grant(grant) => {
-                self.handle_grant();
                 connection.vitals.handle_grant(now);
                 connection.subscribe(grant, &self.config.publish_port, &self.io);
                 ConnectionAction::Stay

@@ -109,7 +109,6 @@ async fn a_large_return_waits_for_credit_and_small_ones_do_not() {
 
     // Credit is the number of bytes that a master allows the minion to send. A small return is sent
     // even with zero credit.
-    master.send(ToMinion::Credit { bytes: 0 });
     let small = cluster.job("test.ping", vec![]);
     master.offer(&small, &master.identity);
     assert!(cluster.outcome(small.jid).await.success);

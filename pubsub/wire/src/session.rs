@@ -446,7 +446,7 @@ pub enum ToMinion {
     },
     /// Permission to send job returns beyond the flow-control window. It replaces any unused
     /// earlier credit. The first credit of a session is 0 bytes, and only announces that the master
-    /// supports credit.
+    /// takes requests for more.
     Credit {
         /// The number of bytes that the minion may send.
         bytes: u64,

@@ -546,6 +546,9 @@ async fn serve_session(
                     && context.fault() != Some(MasterFault::NoGrant)
                 {
                     granted = true;
+                    credit = Some(0);
+                    to_send.push(ToMinion::Credit { bytes: 0 });
+
                     let publisher = context.publisher.lock();
                     let grant = FanoutGrant {
                         address: context.grant_address.clone(),
@@ -558,12 +561,7 @@ async fn serve_session(
 
             // Forward the test's messages that are meant for this kind of session.
             message = outgoing.recv() => match message {
-                Ok(Outgoing::Session(message)) if is_primary => {
-                    if let ToMinion::Credit { bytes } = &message {
-                        credit = Some(usize::try_from(*bytes).expect("fits"));
-                    }
-                    to_send.push(message);
-                }
+                Ok(Outgoing::Session(message)) if is_primary => to_send.push(message),
                 Ok(Outgoing::Standby(message)) if !is_primary => to_send.push(message),
                 Ok(Outgoing::Session(_) | Outgoing::Standby(_)) => {}
                 Ok(Outgoing::Fanout(_)) => {}
