@@ -4,7 +4,9 @@
 use crate::fake_master::{FakeMaster, Reply, StreamEnding, error_reply, ok_reply};
 use crate::shell::{saltern, saltern_with_env};
 use crate::waiting::{job_handler, return_event};
-use saltern_api_types::endpoints::{Endpoint, ListEnvironments, ListFreezes, ListMinions};
+use saltern_api_types::endpoints::{
+    Endpoint, ListEnvironments, ListFreezes, ListMachines, ListMinions, ListOrchestrations,
+};
 use serde_json::json;
 use std::process::Stdio;
 
@@ -161,6 +163,11 @@ async fn doctor_reports_and_counts_problems() {
         {
             return ok_reply(json!([]));
         }
+        if request.line.contains(ListMachines::PATH)
+            || request.line.contains(ListOrchestrations::PATH)
+        {
+            return error_reply("invalid", "unreadable");
+        }
         ok_reply(if request.line.contains(ListMinions::PATH) { &minions } else { &status }.clone())
     };
     let master = FakeMaster::start(dir.path(), "m1", script);
@@ -172,6 +179,9 @@ async fn doctor_reports_and_counts_problems() {
         "{output:?}"
     );
     assert!(output.out.contains("ERROR  m1: ports: unreachable from this machine"), "{output:?}");
+    for things in ["machines", "orchestrations"] {
+        assert!(output.out.contains(&format!("the {things} were not checked")), "{output:?}");
+    }
     output.assert_stderr_contains("ERROR: doctor found 2 problems; see the lines marked ERROR");
 }
 

@@ -264,11 +264,12 @@ async fn examine(
         findings.extend(warnings.value.iter().map(judge::judge_warning));
     }
 
-    // An error is ignored, because an older master has no orchestrations.
     let query = OrchestrationListQuery { limit: Some(1000), ..OrchestrationListQuery::default() };
-    let newest = client.send(ListOrchestrations.query(&query));
-    if let Ok(newest) = newest.await {
-        findings.extend(orchestrations::judge(&newest.value.orchestrations, newest.as_of));
+    match client.send(ListOrchestrations.query(&query)).await {
+        Ok(newest) => {
+            findings.extend(orchestrations::judge(&newest.value.orchestrations, newest.as_of));
+        }
+        Err(error) => findings.push(unchecked("orchestrations", "the orchestrations", &error)),
     }
 
     // An error is ignored, because a token that is limited to some minions may not read a rollout.
@@ -280,14 +281,17 @@ async fn examine(
         }
     }
 
-    // An error is ignored, because an older master has no machines.
-    if let Ok(list) = client.send(ListMachines).await {
-        findings.extend(machines::judge(&list.value, list.as_of));
+    match client.send(ListMachines).await {
+        Ok(list) => findings.extend(machines::judge(&list.value, list.as_of)),
+        Err(error) => findings.push(unchecked("machines", "the machines", &error)),
     }
 
-    // Report masters that handed out a wrong share of the CA's key. An error is ignored.
-    if let Ok(secrets) = client.send(ShowClusterSecrets).await {
-        findings.extend(secrets.value.wrong_dealers.iter().map(ca_shares::judge_dealer));
+    // Report masters that handed out a wrong share of the CA's key.
+    match client.send(ShowClusterSecrets).await {
+        Ok(secrets) => {
+            findings.extend(secrets.value.wrong_dealers.iter().map(ca_shares::judge_dealer));
+        }
+        Err(error) => findings.push(unchecked("certificates", "the CA's key shares", &error)),
     }
 
     // An error is ignored here. Only admins may read this report, and a master that cannot render
@@ -320,6 +324,14 @@ async fn examine(
     // Clear the progress line.
     screen.progress("")?;
     Ok(causes::fold(findings, &status, &response.master))
+}
+
+/// Returns the warning that `check` could not read `things`, a noun in the plural, because of
+/// `error`.
+fn unchecked(check: &str, things: &str, error: &impl std::fmt::Display) -> Finding {
+    let text = format!("{things} were not checked: {error}");
+    let remedy = "run `saltern doctor` again, and read the master's log if the error persists";
+    Finding::warning(check, "cluster", text, remedy)
 }
 
 /// The findings that `saltern doctor` prints.
