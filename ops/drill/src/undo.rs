@@ -193,14 +193,4 @@ mod tests {
             ((3, vec![undrain("m2")]), vec![undrain("m2")])
         );
     }
-
-    #[test]
-    fn renewal_omits_an_empty_undo_list() {
-        let renewal = serde_json::to_value(PendingUndos::new("d1", "a crash").renewal_request())
-            .expect("JSON");
-        assert!(
-            renewal.get("undo_list").is_none(),
-            "the field must be absent, so that older masters accept the request: {renewal}"
-        );
-    }
 }

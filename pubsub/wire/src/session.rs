@@ -165,8 +165,8 @@ pub struct Attach {
     /// master.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub credit: bool,
-    /// Whether this is the minion's primary or standby session. Older minions omit this field,
-    /// because they have only one session.
+    /// Whether this is the minion's primary or standby session. Omitted for a primary session
+    /// that has not moved from another master.
     #[serde(default, skip_serializing_if = "SessionRole::is_ordinary")]
     pub role: SessionRole,
     /// The newest feature level that the minion's build supports. It limits which messages the

@@ -104,8 +104,7 @@ pub struct ApiError {
     pub code: ApiErrorCode,
     /// A description of the error that names the offending value and, if possible, a fix.
     pub message: String,
-    /// General advice for errors of this category. Older masters omit it.
-    #[serde(default)]
+    /// General advice for errors of this category.
     pub remedy: String,
 }
 

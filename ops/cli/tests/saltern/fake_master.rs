@@ -200,7 +200,7 @@ pub fn error_reply(code: &str, message: &str) -> Reply {
         "not_found" | "no_match" => 404,
         _ => 503,
     };
-    Reply::Json(status, json!({"error": {"code": code, "message": message}}))
+    Reply::Json(status, json!({"error": {"code": code, "message": message, "remedy": ""}}))
 }
 
 /// Returns the response to `GET /v1/config` of a cluster with the default settings.

@@ -329,11 +329,11 @@ mod tests {
             (2.into(), 3.into())
         );
 
-        // A master of an older version omits the coverage, and its response must still parse.
+        // A minion in a list has no coverage of its own, and must parse too.
         let current = page.document();
-        let mut older = current.as_object().expect("a mapping").clone();
-        older.shift_remove("masters_heard");
-        let parsed: MinionView = serde_json::from_value(older.into()).expect("readable");
+        let mut listed = current.as_object().expect("a mapping").clone();
+        listed.shift_remove("masters_heard");
+        let parsed: MinionView = serde_json::from_value(listed.into()).expect("readable");
         assert_eq!(parsed.coverage, None);
         assert_eq!(
             serde_json::from_value::<MinionView>(current).expect("readable").coverage,
