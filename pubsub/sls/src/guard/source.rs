@@ -52,6 +52,8 @@ pub(crate) enum Harm {
     Option,
     Expansion,
     Quoting,
+    /// The value has a zero byte, which a shell drops from a script.
+    ZeroByte,
     Code,
     PillarAsText,
     /// The value is in an `sdb://` URL that `config.get` would resolve.
@@ -140,6 +142,7 @@ impl Harm {
                 "changes the quoting of a command line; print it with `| quote`, outside of other \
                  quotes"
             }
+            Self::ZeroByte => "has a zero byte, which a shell would drop; remove it from the value",
             Self::Code => {
                 "would be run as code; pass it as data with `| json`, for example in `context`, \
                  `env` or `stdin`"

@@ -15,6 +15,9 @@ use programs::{check_command, runs_its_input};
 /// The maximum depth of command lines within each other, as with `sh -c`.
 const DEPTH_MAX: usize = 8;
 
+/// The characters that become line feeds in the `contents` of a file, as in Python's `splitlines`.
+const OTHER_LINE_BREAKS: &str = "\r\x0b\x0c\x1c\x1d\x1e\u{85}\u{2028}\u{2029}";
+
 /// A character of a command line, with its source if it is foreign.
 #[derive(Clone, Copy)]
 pub(super) struct Char<'a> {
@@ -48,7 +51,16 @@ struct Frame<'a> {
 #[derive(Clone, Copy, PartialEq)]
 enum Redirection {
     File,
-    HereDocument,
+    HereDocument { strips_tabs: bool },
+}
+
+/// A here-document whose text has yet to be read.
+struct HereDocument {
+    delimiter: String,
+    /// Whether the delimiter is quoted, so that the shell does not expand the text.
+    is_quoted: bool,
+    /// Whether the operator is `<<-`, which allows tabs before the delimiter.
+    strips_tabs: bool,
 }
 
 /// The state of one pass over a command line.
@@ -57,9 +69,8 @@ struct Scanner<'a> {
     position: usize,
     frame: Frame<'a>,
     outer_frames: Vec<Frame<'a>>,
-    /// The delimiters of the here-documents that begin on the next line, and whether each is
-    /// quoted.
-    here_documents: Vec<(String, bool)>,
+    /// The here-documents that begin on the next line.
+    here_documents: Vec<HereDocument>,
     /// Whether the line so far starts a shell that reads commands from its standard input.
     feeds_shell: bool,
     depth: usize,
@@ -85,6 +96,7 @@ pub(super) fn chars_of(marked: &MarkedText) -> Word<'_> {
 /// Fails if the foreign text in the command `line` chooses a program, or adds a command, a word, an
 /// option or an expansion.
 pub(super) fn check_line(line: &[Char<'_>]) -> Checked {
+    require(line, |value| value != '\0', Harm::ZeroByte)?;
     check_nested_line(line, 0)
 }
 
@@ -194,7 +206,9 @@ impl<'a> Scanner<'a> {
             '\\' => self.scan_escape(char)?,
             '$' | '`' => self.scan_expansion(char)?,
             // Without a shell, a carriage return ends a word too.
-            '\r' if char.source.is_some() => forbid(&[char], Harm::Word)?,
+            value if char.source.is_some() && OTHER_LINE_BREAKS.contains(value) => {
+                forbid(&[char], Harm::Word)?;
+            }
             ' ' | '\t' => {
                 forbid(&[char], Harm::Word)?;
                 self.end_word()?;
@@ -209,7 +223,7 @@ impl<'a> Scanner<'a> {
             }
             '#' if self.frame.word.is_none() => {
                 forbid(&[char], Harm::Command)?;
-                self.take_while(|value| value != '\n');
+                self.take_line()?;
             }
             value => {
                 let begins_path = word.last().is_none_or(|last| "=:".contains(last.value));
@@ -259,9 +273,11 @@ impl<'a> Scanner<'a> {
 
         let rest = self.take_while(|value| "<>&|-".contains(value));
         forbid(rest, Harm::Command)?;
-        let is_here = first == '<' && ["<", "<-"].contains(&text_of(rest).as_str());
-        self.frame.redirection =
-            Some(if is_here { Redirection::HereDocument } else { Redirection::File });
+        self.frame.redirection = Some(match (first, text_of(rest).as_str()) {
+            ('<', "<") => Redirection::HereDocument { strips_tabs: false },
+            ('<', "<-") => Redirection::HereDocument { strips_tabs: true },
+            _ => Redirection::File,
+        });
         Ok(())
     }
 
@@ -314,31 +330,52 @@ impl<'a> Scanner<'a> {
     }
 
     fn scan_here_documents(&mut self) -> Checked {
-        for (delimiter, is_quoted) in std::mem::take(&mut self.here_documents) {
-            while self.position < self.line.len() {
-                let start = self.position;
-                let line = self.take_while(|value| value != '\n');
-                self.next();
-                if text_of(line).trim_start_matches('\t') == delimiter {
-                    // This includes the line breaks around the delimiter.
-                    forbid(&self.line[start - 1..self.position], Harm::Command)?;
-                    break;
-                }
-
-                // The shell expands the text unless the delimiter is quoted.
-                if !is_quoted {
-                    require(line, |value| !"$`\\".contains(value), Harm::Expansion)?;
-                    let text = text_of(line);
-                    if text.contains("$(") || text.contains('`') {
-                        require_plain(line, Harm::Expansion)?;
-                    }
-                    for pair in line.windows(2).filter(|pair| pair[0].value == '$') {
-                        forbid(pair, Harm::Expansion)?;
-                    }
-                }
+        for document in std::mem::take(&mut self.here_documents) {
+            let text = self.take_here_document(&document)?;
+            if !document.is_quoted {
+                check_expanded_text(text)?;
             }
         }
         Ok(())
+    }
+
+    /// Skips the text of `document` and its delimiter, and returns the text.
+    fn take_here_document(&mut self, document: &HereDocument) -> Result<&'a [Char<'a>], Refusal> {
+        let rest = &self.line[self.position..];
+        let beginning = self.position;
+        let visible = |text: &str| text.replace(char::is_control, "");
+        while self.position < self.line.len() {
+            let start = self.position;
+            let line = text_of(self.take_line()?);
+            self.next();
+
+            // Shells differ on a line that only resembles the delimiter. For example, bash ends
+            // the document at `EOF)`.
+            if !visible(&line).starts_with(&visible(&document.delimiter)) {
+                continue;
+            }
+
+            // This includes the line breaks around the delimiter.
+            forbid(&self.line[start - 1..self.position], Harm::Command)?;
+            let stripped = if document.strips_tabs { line.trim_start_matches('\t') } else { &line };
+            if stripped == document.delimiter {
+                return Ok(&rest[..start - beginning]);
+            }
+            self.give_up()?;
+        }
+
+        // Without a delimiter, the `<<` may have meant something else, such as a shift.
+        require_plain(rest, Harm::Quoting)?;
+        Ok(rest)
+    }
+
+    /// Returns the rest of a line of a comment or a here-document, without its line feed. Fails if
+    /// foreign text could end the line earlier.
+    fn take_line(&mut self) -> Result<&'a [Char<'a>], Refusal> {
+        let line = self.take_while(|value| value != '\n');
+        let length = line.len() - usize::from(line.last().is_some_and(|last| last.value == '\r'));
+        require(&line[..length], |value| !OTHER_LINE_BREAKS.contains(value), Harm::Command)?;
+        Ok(line)
     }
 
     fn end_word(&mut self) -> Checked {
@@ -347,9 +384,10 @@ impl<'a> Scanner<'a> {
         let Some(word) = self.frame.word.take() else { return Ok(()) };
         match self.frame.redirection.take() {
             Some(Redirection::File) => {}
-            Some(Redirection::HereDocument) => {
+            Some(Redirection::HereDocument { strips_tabs }) => {
                 forbid(&word, Harm::Command)?;
-                self.here_documents.push((text_of(&word), is_quoted));
+                let delimiter = text_of(&word);
+                self.here_documents.push(HereDocument { delimiter, is_quoted, strips_tabs });
             }
             // The patterns of `case` end in a parenthesis, which would seem to close the `$(`.
             None if !self.outer_frames.is_empty() && text_of(&word) == "case" => self.give_up()?,
@@ -394,6 +432,28 @@ impl<'a> Scanner<'a> {
         self.position += length;
         &rest[..length]
     }
+}
+
+/// Fails if foreign text adds to an expansion in the `text` of a here-document.
+fn check_expanded_text(text: &[Char<'_>]) -> Checked {
+    require(text, |value| !"$`\\".contains(value), Harm::Expansion)?;
+
+    // A command or a calculation may span any number of lines.
+    let whole = text_of(text);
+    if ["$(", "$[", "`"].iter().any(|sign| whole.contains(sign)) {
+        require_plain(text, Harm::Expansion)?;
+    }
+
+    for after_sign in text.split(|c| c.value == '$').skip(1) {
+        let length = match after_sign.first() {
+            Some(first) if first.value == '{' => {
+                after_sign.iter().take_while(|c| c.value != '}').count()
+            }
+            first => usize::from(first.is_some()),
+        };
+        forbid(&after_sign[..length], Harm::Expansion)?;
+    }
+    Ok(())
 }
 
 fn text_of(chars: &[Char<'_>]) -> String {

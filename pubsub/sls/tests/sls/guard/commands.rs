@@ -98,6 +98,34 @@ fn a_value_that_leaves_its_word_is_refused() {
 }
 
 #[test]
+fn a_value_cannot_leave_a_here_document() {
+    for (command, x, reason) in [
+        ("cat <<EOF\nip=$(echo X)\nEOF", "a\nid", "adds an expansion"),
+        ("cat <<EOF\nip=$(echo \\\n X)\nEOF", "a;id", "adds an expansion"),
+        ("cat <<EOF\n${aX}\nEOF", "SECRET", "adds an expansion"),
+        ("cat <<'EOF'\nX\nEOF", "a\nE\0OF\nid", "has a zero byte"),
+        ("cat <<'EOF'\nX\nEOF", "a\rEOF\rid", "adds a command"),
+        ("v=$(cat <<'EOF'\nX\nEOF\n)", "a\nEOF)\nid", "adds a command"),
+        ("v=$(cat <<'EOF'\na\nEOF)\necho X", "a;id", "changes the quoting"),
+        ("cat <<'EOF'\n\tEOF\necho Q\nEOF", "a\nEOF\nid", "changes the quoting"),
+        ("a[1<<2]=b\necho X", "a;id", "changes the quoting"),
+    ] {
+        assert_refused(&running(command), &x.into(), reason);
+    }
+}
+
+#[test]
+fn a_here_document_may_hold_foreign_sentences() {
+    for command in [
+        "cat <<EOF\n${HOME}: X\nEOF",
+        "cat <<-EOF\n\tX\n\tEOF\necho Q",
+        "cat <<'EOF'\n$(date) X\nEOF",
+    ] {
+        assert_as_in_salt(&running(command), &"it's full; see EOF\r\n(really)".into());
+    }
+}
+
+#[test]
 fn a_value_of_another_type_adds_nothing_either() {
     assert_refused(&running("kill X"), &json!(-1), "adds an option");
     assert_refused(&running("echo X"), &json!(["a", "b"]), "adds an expansion");
