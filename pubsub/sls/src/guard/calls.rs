@@ -462,9 +462,12 @@ impl Guard {
         let engine = arguments.iter().find(|(name, value)| *name == "template" && value.is_true());
         let is_script_function =
             call.function.starts_with("cmd.script") && !call.keywords.contains_key("__id__");
-        let runs_its_input = arguments.iter().any(|(name, value)| {
-            Role::of(call, name) == Role::Command && shell::line_runs_its_input(&python_str(value))
-        });
+        let runs_its_input = || {
+            arguments.iter().any(|(name, value)| {
+                let line = || Vec::from_iter(items(value).iter().map(python_str)).join(" ");
+                Role::of(call, name) == Role::Command && shell::line_runs_its_input(&line())
+            })
+        };
         for (name, value) in &arguments {
             let role = Role::of(call, name);
             self.check_argument(role, value)?;
@@ -475,7 +478,7 @@ impl Guard {
             if *name == "contents" {
                 self.check_script(&self.joined_lines(value))?;
             }
-            if *name == "stdin" && runs_its_input {
+            if *name == "stdin" && runs_its_input() {
                 self.check_argument(Role::Command, value)?;
             }
 

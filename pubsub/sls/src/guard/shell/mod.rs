@@ -4,13 +4,15 @@
 //! 2.7). It only has to tell what each foreign character means, so it builds no syntax tree. After
 //! a construct that it cannot follow, it accepts only plain words.
 //!
-//! [`programs`] then checks the words of each command.
+//! [`programs`] then checks the words of each command. If a command at any depth runs text that is
+//! not written out in its words, as `bash -s` and `eval "$a"` do, any text of the line may reach
+//! it. The whole line then accepts only plain words.
 
 mod programs;
 
 use super::{Harm, MarkedText, Refusal, Source, is_plain};
+use programs::check_command;
 pub(super) use programs::is_shebang;
-use programs::{check_command, runs_its_input};
 
 /// The maximum depth of command lines within each other, as with `sh -c`.
 const DEPTH_MAX: usize = 8;
@@ -18,17 +20,26 @@ const DEPTH_MAX: usize = 8;
 /// The characters that become line feeds in the `contents` of a file, as in Python's `splitlines`.
 const OTHER_LINE_BREAKS: &str = "\r\x0b\x0c\x1c\x1d\x1e\u{85}\u{2028}\u{2029}";
 
+/// The tests in `[[ … ]]` for which bash evaluates the operands, with any commands in them.
+const EVALUATING_TESTS: [&str; 7] = ["-eq", "-ne", "-lt", "-le", "-gt", "-ge", "-v"];
+
 /// A character of a command line, with its source if it is foreign.
 #[derive(Clone, Copy)]
 pub(super) struct Char<'a> {
     value: char,
     source: Option<&'a Source>,
+    /// Whether the character stands for the unknown result of an expansion.
+    is_expansion: bool,
 }
 
 /// A word of a command, without its quotes.
 pub(super) type Word<'a> = Vec<Char<'a>>;
 
 type Checked = Result<(), Refusal>;
+
+/// The result of checking commands: whether one of them runs text that is not written out in its
+/// words, such as its input.
+type RunsUnseenText = Result<bool, Refusal>;
 
 /// The scanner's state within one list of commands. Each `$(…)` starts a new frame.
 #[derive(Default)]
@@ -46,6 +57,8 @@ struct Frame<'a> {
     is_quoted: bool,
     /// Whether the current word has an opening brace, after which a comma separates words.
     has_brace: bool,
+    /// Whether a `[[` is open. Operators such as `&&` do not end it.
+    is_in_test: bool,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -71,14 +84,14 @@ struct Scanner<'a> {
     outer_frames: Vec<Frame<'a>>,
     /// The here-documents that begin on the next line.
     here_documents: Vec<HereDocument>,
-    /// Whether the line so far starts a shell that reads commands from its standard input.
-    feeds_shell: bool,
+    /// Whether a command so far runs text that is not written out in its words.
+    runs_unseen_text: bool,
     depth: usize,
 }
 
 /// Returns the characters of `text`, with none of them marked as foreign.
 pub(super) fn own_chars<'a>(text: &str) -> Word<'a> {
-    text.chars().map(|value| Char { value, source: None }).collect()
+    text.chars().map(|value| Char { value, source: None, is_expansion: false }).collect()
 }
 
 /// Returns the characters of `marked`, each with its source if it is foreign.
@@ -88,7 +101,7 @@ pub(super) fn chars_of(marked: &MarkedText) -> Word<'_> {
     for (offset, value) in marked.text.char_indices() {
         parts.next_if(|part| part.range.end <= offset);
         let part = parts.peek().filter(|part| part.range.start <= offset);
-        chars.push(Char { value, source: part.map(|part| &part.source) });
+        chars.push(Char { value, source: part.map(|part| &part.source), is_expansion: false });
     }
     chars
 }
@@ -96,18 +109,28 @@ pub(super) fn chars_of(marked: &MarkedText) -> Word<'_> {
 /// Fails if the foreign text in the command `line` chooses a program, or adds a command, a word, an
 /// option or an expansion.
 pub(super) fn check_line(line: &[Char<'_>]) -> Checked {
+    if line.iter().all(|c| c.source.is_none()) {
+        return Ok(());
+    }
+
     require(line, |value| value != '\0', Harm::ZeroByte)?;
-    check_nested_line(line, 0)
+    if check_nested_line(line, 0)? {
+        require_plain(line, Harm::Code)?;
+    }
+    Ok(())
 }
 
 /// Fails if the foreign text in the `words` of one command chooses a program or adds an option.
 pub(super) fn check_words(words: &[Word<'_>]) -> Checked {
-    check_command(words, 0)
+    if check_command(words, 0)? {
+        words.iter().try_for_each(|word| require_plain(word, Harm::Code))?;
+    }
+    Ok(())
 }
 
-/// Returns whether the author's command `line` starts a shell that reads commands from its input.
+/// Returns whether the author's command `line` may run its input as commands.
 pub(super) fn line_runs_its_input(line: &str) -> bool {
-    runs_its_input(&Vec::from_iter(line.split_whitespace().map(own_chars)))
+    check_nested_line(&own_chars(line), 0).unwrap_or(true)
 }
 
 /// Fails if foreign text chooses the program at `path`. It may name one of the directories between
@@ -131,12 +154,9 @@ pub(super) fn selects_code(name: &str) -> bool {
     name.ends_with("PATH") || name.starts_with("LD_") || ["ENV", "BASH_ENV"].contains(&name)
 }
 
-fn check_nested_line(line: &[Char<'_>], depth: usize) -> Checked {
-    if line.iter().all(|c| c.source.is_none()) {
-        return Ok(());
-    }
+fn check_nested_line(line: &[Char<'_>], depth: usize) -> RunsUnseenText {
     if depth > DEPTH_MAX {
-        return require_plain(line, Harm::Quoting);
+        return Ok(true);
     }
 
     let frame = Frame::default();
@@ -146,14 +166,15 @@ fn check_nested_line(line: &[Char<'_>], depth: usize) -> Checked {
         frame,
         outer_frames: Vec::new(),
         here_documents: Vec::new(),
-        feeds_shell: false,
+        // The shell parses whatever an outer one has expanded.
+        runs_unseen_text: line.iter().any(|c| c.is_expansion),
         depth,
     }
     .run()
 }
 
 impl<'a> Scanner<'a> {
-    fn run(mut self) -> Checked {
+    fn run(mut self) -> RunsUnseenText {
         // Foreign text may have quotes of its own, as from `| quote`, but must close them again.
         let mut quote_before = None;
         while let Some(char) = self.next() {
@@ -180,7 +201,7 @@ impl<'a> Scanner<'a> {
             self.frame = outer;
             self.end_command()?;
         }
-        Ok(())
+        Ok(self.runs_unseen_text)
     }
 
     fn scan_in_double_quotes(&mut self, char: Char<'a>) -> Checked {
@@ -258,7 +279,13 @@ impl<'a> Scanner<'a> {
         self.end_command()?;
         match operator {
             '\n' => self.scan_here_documents()?,
-            '(' => self.frame.parentheses += 1,
+            '(' => {
+                // bash evaluates even quoted text after `((`, and has other tokens there.
+                if self.peek().is_some_and(|next| next.value == '(') {
+                    require_plain(&self.line[self.position..], Harm::Code)?;
+                }
+                self.frame.parentheses += 1;
+            }
             ')' if self.frame.parentheses > 0 => self.frame.parentheses -= 1,
             ')' => self.frame = self.outer_frames.pop().unwrap_or_default(),
             _ => {}
@@ -284,7 +311,7 @@ impl<'a> Scanner<'a> {
     /// Scans what follows a `$` or a backquote.
     fn scan_expansion(&mut self, sign: Char<'a>) -> Checked {
         forbid(&[sign], Harm::Expansion)?;
-        self.push(sign);
+        self.push(Char { is_expansion: true, ..sign });
 
         if sign.value == '`' {
             let inner = self.take_while(|value| value != '`');
@@ -293,7 +320,8 @@ impl<'a> Scanner<'a> {
                 require_plain(inner, Harm::Quoting)?;
                 self.give_up()?;
             }
-            return check_nested_line(inner, self.depth + 1);
+            self.runs_unseen_text |= check_nested_line(inner, self.depth + 1)?;
+            return Ok(());
         }
 
         forbid(self.peek().as_slice(), Harm::Expansion)?;
@@ -400,11 +428,14 @@ impl<'a> Scanner<'a> {
         self.end_word()?;
         self.frame.redirection = None;
         let words = std::mem::take(&mut self.frame.words);
-        check_command(&words, self.depth)?;
+        self.runs_unseen_text |= check_command(&words, self.depth)?;
 
-        // Any text of the line may reach that shell, through a pipe or a here-document.
-        if runs_its_input(&words) && !std::mem::replace(&mut self.feeds_shell, true) {
-            require_plain(self.line, Harm::Code)?;
+        self.frame.is_in_test |= has_word(&words, &["[["]);
+        if self.frame.is_in_test && has_word(&words, &EVALUATING_TESTS) {
+            words.iter().try_for_each(|word| require_plain(word, Harm::Code))?;
+        }
+        if words.last().is_some_and(|word| is_own(word) && text_of(word) == "]]") {
+            self.frame.is_in_test = false;
         }
         Ok(())
     }
@@ -458,6 +489,14 @@ fn check_expanded_text(text: &[Char<'_>]) -> Checked {
 
 fn text_of(chars: &[Char<'_>]) -> String {
     chars.iter().map(|char| char.value).collect()
+}
+
+fn is_own(word: &[Char<'_>]) -> bool {
+    word.iter().all(|char| char.source.is_none())
+}
+
+fn has_word(words: &[Word<'_>], wanted: &[&str]) -> bool {
+    words.iter().any(|word| wanted.contains(&text_of(word).as_str()))
 }
 
 /// Fails with `harm` if one of `chars` is foreign.

@@ -4,26 +4,36 @@
 //! cannot know what any other program does with a word.
 
 use super::{
-    Char, Checked, DEPTH_MAX, Harm, Word, check_nested_line, check_program, forbid, require_plain,
-    selects_code, text_of,
+    Char, Checked, DEPTH_MAX, Harm, RunsUnseenText, Word, check_nested_line, check_program, forbid,
+    has_word, is_own, require_plain, selects_code, text_of,
 };
 
 /// The reserved words after which a command begins.
 const RESERVED_WORDS: [&str; 9] = ["if", "then", "elif", "else", "while", "until", "do", "!", "{"];
 
 /// The programs that run a command line after `-c`, or else a script.
-const SHELLS: [&str; 5] = ["sh", "bash", "dash", "ksh", "zsh"];
+const SHELLS: [&str; 7] = ["sh", "ash", "bash", "dash", "ksh", "mksh", "zsh"];
 
-/// The programs that run code after `-c`, `-e` or `-r`, or else a script. Their names may end in a
-/// version.
-const INTERPRETERS: [&str; 5] = ["python", "perl", "ruby", "node", "php"];
+/// The programs other than shells that run a command line after `-c`.
+const LINE_RUNNERS: [&str; 3] = ["su", "runuser", "flock"];
 
-/// The comparisons for which bash evaluates both operands, with any commands in them.
-const ARITHMETIC_TESTS: [&str; 6] = ["-eq", "-ne", "-lt", "-le", "-gt", "-ge"];
+/// The programs that run code or a script, each with its options that take code, and those that
+/// take another value. Their names may end in a version.
+const INTERPRETERS: [(&str, &str, &str); 5] = [
+    ("node", "-e -p --eval --print", "-r --require --import"),
+    ("perl", "-e -E", "-I -M"),
+    ("php", "-r -B -R -E", "-c -d"),
+    ("python", "-c", "-W -X"),
+    ("ruby", "-e", "-r -C -E -I"),
+];
+
+/// The [`WRAPPERS`] that can start a shell if they get no command.
+const SHELL_STARTERS: [&str; 4] = ["chroot", "doas", "sudo", "systemd-run"];
 
 /// The programs that run another one, each with its options that take a value, and the number of
 /// operands before the wrapped command, such as the host of `ssh`.
-const WRAPPERS: [(&str, &str, usize); 19] = [
+const WRAPPERS: [(&str, &str, usize); 20] = [
+    ("builtin", "", 0),
     ("busybox", "", 0),
     ("chroot", "", 1),
     ("command", "", 0),
@@ -47,7 +57,9 @@ const WRAPPERS: [(&str, &str, usize); 19] = [
 
 /// Fails if foreign text in the `words` of one simple command chooses a program or adds an option.
 /// `depth` is the number of command lines around it.
-pub(super) fn check_command(mut words: &[Word<'_>], depth: usize) -> Checked {
+pub(super) fn check_command(mut words: &[Word<'_>], depth: usize) -> RunsUnseenText {
+    let starts_shell = names_reading_shell(words);
+
     // Skip the reserved words and the variables before the program.
     while let Some((word, rest)) = words.split_first() {
         let text = text_of(word);
@@ -61,7 +73,7 @@ pub(super) fn check_command(mut words: &[Word<'_>], depth: usize) -> Checked {
         words = rest;
     }
 
-    let Some((program, arguments)) = words.split_first() else { return Ok(()) };
+    let Some((program, arguments)) = words.split_first() else { return Ok(starts_shell) };
     check_program(program)?;
 
     // A word is an operand after the author's `--`.
@@ -70,80 +82,128 @@ pub(super) fn check_command(mut words: &[Word<'_>], depth: usize) -> Checked {
     }
 
     if depth > DEPTH_MAX {
-        return arguments.iter().try_for_each(|word| forbid(word, Harm::Program));
+        arguments.iter().try_for_each(|word| forbid(word, Harm::Program))?;
+        return Ok(true);
     }
-    check_arguments(&name_of(program), arguments, depth + 1)
+    Ok(check_arguments(&name_of(program), arguments, depth + 1)? || starts_shell)
 }
 
-/// Returns whether the command with `words` starts a shell that reads commands from its input.
-pub(super) fn runs_its_input(words: &[Word<'_>]) -> bool {
-    words.iter().enumerate().filter(|(_, word)| is_own(word)).any(|(position, word)| {
+/// Returns whether `line` is the first line of a shell script.
+pub(in crate::guard) fn is_shebang(line: &str) -> bool {
+    let is_separator = |c: char| c == '/' || c.is_whitespace();
+    line.strip_prefix("#!").is_some_and(|rest| rest.split(is_separator).any(is_shell))
+}
+
+/// Returns whether any of the author's `words` names a shell that gets neither a command line nor a
+/// script, and so reads commands from its input.
+fn names_reading_shell(words: &[Word<'_>]) -> bool {
+    words.iter().enumerate().any(|(position, word)| {
         let arguments = &words[position + 1..];
         match name_of(word).as_str() {
+            _ if word.last().is_some_and(|last| last.source.is_some()) => false,
             "ssh" => wrapped_command("ssh", arguments).is_some_and(<[_]>::is_empty),
-            "su" => value_after(arguments, &['c']).is_none(),
-            name if SHELLS.contains(&name) => {
-                skip_options(arguments, "").is_empty()
-                    || arguments.iter().any(|argument| text_of(argument) == "-s")
+            "su" => line_among(arguments).is_none(),
+            name if is_shell(name) => {
+                let (letters, operands) = split_shell_options(arguments);
+                letters.contains('s') || operands.first().is_none_or(is_stream)
             }
             _ => false,
         }
     })
 }
 
-/// Returns whether `line` is the first line of a shell script.
-pub(in crate::guard) fn is_shebang(line: &str) -> bool {
-    line.starts_with("#!") && line.split(['/', ' ']).any(|word| SHELLS.contains(&word))
-}
-
 /// Checks the command, script or code that the program `name` takes from its `arguments`.
-fn check_arguments(name: &str, arguments: &[Word<'_>], depth: usize) -> Checked {
-    let has_option = |options: &[&str]| arguments.iter().any(|w| options.contains(&&*text_of(w)));
-    let check_script = |options: &str| {
-        skip_options(arguments, options).first().map_or(Ok(()), |script| check_program(script))
-    };
+fn check_arguments(name: &str, arguments: &[Word<'_>], depth: usize) -> RunsUnseenText {
+    if is_shell(name) {
+        let (letters, operands) = split_shell_options(arguments);
+        if let Some(script) = operands.first().filter(|_| !letters.contains('c')) {
+            check_program(script)?;
 
-    let is_shell = SHELLS.contains(&name);
-    let takes_line = is_shell || ["su", "runuser", "flock"].contains(&name);
-    if let Some(line) = value_after(arguments, &['c']).filter(|_| takes_line) {
+            // A variable may hold options instead of a script.
+            if script.iter().any(|c| c.is_expansion) && !text_of(script).contains('/') {
+                return Ok(true);
+            }
+        }
+    }
+    if let Some(line) = line_among(arguments).filter(|_| takes_line(name)) {
         return check_nested_line(line, depth);
     }
 
-    match name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.') {
-        _ if is_shell || [".", "source"].contains(&name) => check_script("-o"),
-        "command" if has_option(&["-v", "-V"]) => Ok(()),
-        "[[" if !has_option(&ARITHMETIC_TESTS) => Ok(()),
-        "[[" | "let" => arguments.iter().try_for_each(|word| require_plain(word, Harm::Code)),
+    let unversioned = name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
+    if let Some((_, code, others)) = INTERPRETERS.iter().find(|(known, ..)| *known == unversioned) {
+        return check_interpreter(arguments, code, others).map(|()| false);
+    }
+
+    match name {
+        _ if is_shell(name) => Ok(false),
+        "." | "source" => {
+            let Some(script) = skip_options(arguments, "").first() else { return Ok(true) };
+            check_program(script)?;
+            Ok(is_stream(script))
+        }
+        "trap" => {
+            let line = skip_options(arguments, "").first();
+            line.map_or(Ok(false), |line| check_nested_line(line, depth))
+        }
+        "command" if has_word(arguments, &["-v", "-V"]) => Ok(false),
+        // The scanner checks a test, because that can span several commands.
+        "[[" => Ok(false),
+        "let" => {
+            arguments.iter().try_for_each(|word| require_plain(word, Harm::Code))?;
+            Ok(false)
+        }
         "awk" | "gawk" | "mawk" => {
-            let code = skip_options(arguments, "-v -F").first();
-            code.map_or(Ok(()), |code| require_plain(code, Harm::Code))
-        }
-        interpreter if INTERPRETERS.contains(&interpreter) => {
-            let operand_count = skip_options(arguments, "-W -X -I").len();
-            let options_and_operand =
-                &arguments[..arguments.len() - operand_count.saturating_sub(1)];
-            match value_after(options_and_operand, &['c', 'e', 'r']) {
-                Some(code) => require_plain(code, Harm::Code),
-                None => check_script("-W -X -I"),
+            if let Some(code) = skip_options(arguments, "-v -F").first() {
+                require_plain(code, Harm::Code)?;
             }
+            Ok(false)
         }
-        _ => match wrapped_command(name, arguments) {
-            // These two join their words, and give them to a shell again.
-            Some(command) if ["eval", "ssh"].contains(&name) => {
-                check_nested_line(&command.join(&Char { value: ' ', source: None }), depth)
-            }
-            Some(command) => check_command(command, depth),
-            None => check_shell_among(arguments, depth),
-        },
+        _ => check_wrapper(name, arguments, depth),
     }
 }
 
-/// Checks the command line after `sh -c` among the `arguments` of an unknown program, as in
-/// `docker exec NAME sh -c LINE`.
-fn check_shell_among(arguments: &[Word<'_>], depth: usize) -> Checked {
-    let shell = arguments.iter().position(|word| SHELLS.contains(&name_of(word).as_str()));
-    let line = shell.and_then(|position| value_after(&arguments[position..], &['c']));
-    line.map_or(Ok(()), |line| check_nested_line(line, depth))
+/// Checks the `arguments` of one of the [`INTERPRETERS`], up to its first operand.
+fn check_interpreter(arguments: &[Word<'_>], code_options: &str, other_options: &str) -> Checked {
+    let with_value = format!("{code_options} {other_options}");
+    let operands = skip_options(arguments, &with_value);
+    let options = &arguments[..arguments.len() - operands.len()];
+    options.iter().try_for_each(|word| require_plain(word, Harm::Code))?;
+
+    let Some(first) = operands.first() else { return Ok(()) };
+    let has_code = options
+        .iter()
+        .filter_map(|word| find_option(&text_of(word), &with_value))
+        .any(|(option, _)| code_options.split(' ').any(|known| known == option));
+    if !has_code {
+        return check_program(first);
+    }
+
+    // After an option, the operand may be the code, as with `node -pe`.
+    if options.last().is_some_and(|last| is_option(last) && text_of(last) != "--") {
+        require_plain(first, Harm::Code)?;
+    }
+    Ok(())
+}
+
+/// Checks the command that `name` runs, if that is one of the [`WRAPPERS`]. For any other program,
+/// checks the line after `sh -c` or `su -c` among its `arguments`, as after `docker exec`.
+fn check_wrapper(name: &str, arguments: &[Word<'_>], depth: usize) -> RunsUnseenText {
+    let Some(command) = wrapped_command(name, arguments) else {
+        let runner = arguments.iter().position(|word| takes_line(&name_of(word)));
+        let line = runner.and_then(|position| line_among(&arguments[position..]));
+        return line.map_or(Ok(false), |line| check_nested_line(line, depth));
+    };
+
+    // These two join their words, and give them to a shell again.
+    if ["eval", "ssh"].contains(&name) {
+        let space = Char { value: ' ', source: None, is_expansion: false };
+        return check_nested_line(&command.join(&space), depth);
+    }
+
+    // Without `-u`, `runuser` works like `su`.
+    let starts_shell = (command.is_empty() && SHELL_STARTERS.contains(&name))
+        || (name == "runuser" && !has_word(arguments, &["-u"]));
+    Ok(check_command(command, depth)? || starts_shell)
 }
 
 /// Returns the command that `name` runs, if that is one of the [`WRAPPERS`].
@@ -153,26 +213,55 @@ fn wrapped_command<'w, 'a>(name: &str, arguments: &'w [Word<'a>]) -> Option<&'w 
     Some(skip_options(operands.get(*operand_count..).unwrap_or_default(), options))
 }
 
-/// Returns the operand after a group of short options that has one of `letters`, such as `-lc`.
-fn value_after<'w, 'a>(words: &'w [Word<'a>], letters: &[char]) -> Option<&'w Word<'a>> {
-    let is_option = |text: &str| {
-        text == "--command"
-            || (text.starts_with('-') && !text.starts_with("--") && text.contains(letters))
+/// Returns the command line after `--command`, or after a group of options such as `-lc`.
+fn line_among<'w, 'a>(words: &'w [Word<'a>]) -> Option<&'w Word<'a>> {
+    let announces_line = |text: &str| {
+        let letters = text.strip_prefix('-').unwrap_or_default();
+        text == "--command" || (letters.contains('c') && letters.chars().all(char::is_alphabetic))
     };
-    let position = words.iter().position(|word| is_option(&text_of(word)))?;
-    skip_options(&words[position + 1..], "-o").first()
+    let position = words.iter().position(|word| announces_line(&text_of(word)))?;
+    split_shell_options(&words[position..]).1.first()
+}
+
+/// Returns the letters of the short options at the start of a shell's `words`, and its operands.
+fn split_shell_options<'w, 'a>(mut words: &'w [Word<'a>]) -> (String, &'w [Word<'a>]) {
+    let is_sign = |c: &Char<'_>| "-+".contains(c.value) && c.source.is_none();
+    let mut letters = String::new();
+    while let Some(option) = words.first().filter(|word| word.first().is_some_and(is_sign)) {
+        let option = text_of(option);
+        let value_count = if option.starts_with("--") {
+            usize::from(["--rcfile", "--init-file", "--emulate"].contains(&option.as_str()))
+        } else {
+            letters.push_str(&option);
+            option.matches(['o', 'O']).count()
+        };
+        words = words.get(1 + value_count..).unwrap_or_default();
+    }
+    (letters, words)
 }
 
 /// Returns `words` from the first operand on. `with_value` lists the options that take a value.
 fn skip_options<'w, 'a>(mut words: &'w [Word<'a>], with_value: &str) -> &'w [Word<'a>] {
-    let is_option =
-        |word: &&Word<'_>| word.first().is_some_and(|c| c.value == '-' && c.source.is_none());
-    while let Some(option) = words.first().filter(is_option) {
-        let option = text_of(option);
-        let count = 1 + usize::from(with_value.split(' ').any(|known| known == option));
-        words = words.get(count..).unwrap_or_default();
+    while let Some(word) = words.first().filter(|word| is_option(word)) {
+        let takes_next =
+            find_option(&text_of(word), with_value).is_some_and(|(_, is_last)| is_last);
+        words = words.get(1 + usize::from(takes_next)..).unwrap_or_default();
     }
     words
+}
+
+/// Returns the first of the `listed` options in `word`, and whether it ends the word.
+/// For example, `-iu` ends with `-u`, and `-uroot` has it with its value.
+fn find_option<'l>(word: &str, listed: &'l str) -> Option<(&'l str, bool)> {
+    let find = |name: &str| listed.split(' ').find(|known| *known == name);
+    if word.starts_with("--") {
+        let name = word.split('=').next()?;
+        return Some((find(name)?, name == word));
+    }
+
+    let mut letters = word.strip_prefix('-')?.chars();
+    let option = letters.find_map(|letter| find(&format!("-{letter}")))?;
+    Some((option, letters.next().is_none()))
 }
 
 /// Returns the name of the program at `path`.
@@ -180,8 +269,22 @@ fn name_of(path: &Word<'_>) -> String {
     text_of(path.rsplit(|char| char.value == '/').next().unwrap_or_default())
 }
 
-fn is_own(word: &Word<'_>) -> bool {
-    word.iter().all(|char| char.source.is_none())
+fn is_shell(name: &str) -> bool {
+    SHELLS.contains(&name)
+}
+
+fn takes_line(name: &str) -> bool {
+    is_shell(name) || LINE_RUNNERS.contains(&name)
+}
+
+fn is_option(word: &[Char<'_>]) -> bool {
+    word.first().is_some_and(|first| first.value == '-' && first.source.is_none())
+}
+
+/// Returns whether `path` may name an open file instead of a script, as `/dev/stdin` does.
+fn is_stream(path: &Word<'_>) -> bool {
+    let path = text_of(path);
+    path.starts_with("/dev/") || path.starts_with("/proc/")
 }
 
 fn is_identifier(name: &str) -> bool {

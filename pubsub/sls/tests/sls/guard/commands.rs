@@ -126,6 +126,76 @@ fn a_here_document_may_hold_foreign_sentences() {
 }
 
 #[test]
+fn a_line_that_runs_unseen_text_takes_only_plain_words() {
+    for command in [
+        "sh -c 'bash -s' <<EOF\necho X\nEOF",
+        "ssh db 'cd /; bash -s' <<EOF\necho X\nEOF",
+        "bash -euo pipefail <<EOF\necho X\nEOF",
+        "bash +x -es a <<EOF\necho X\nEOF",
+        "bash /dev/stdin <<EOF\necho X\nEOF",
+        "bash $options <<EOF\necho X\nEOF",
+        "sudo -iu app <<EOF\necho X\nEOF",
+        "chroot /mnt <<EOF\necho X\nEOF",
+        "runuser -l app <<EOF\necho X\nEOF",
+        "source <(echo echo Q)",
+        "eval \"$(echo echo Q)\"",
+        "v=Q; sh -c \"echo $v\"",
+        "sh -c 'eval echo $1' sh Q",
+        "su app --command='echo X'",
+    ] {
+        assert_refused(&running(command), &"a;id".into(), "would be run as code");
+        assert_as_in_salt(&running(command), &"web-5".into());
+    }
+}
+
+#[test]
+fn code_takes_only_plain_words_however_it_is_written() {
+    for command in [
+        "perl -e'print \"X\"'",
+        "perl -e 1 -E 'say \"X\"'",
+        "node --eval='f(\"X\")'",
+        "node -pe 'f(\"X\")'",
+        "(( 5 > Q ))",
+        "[[ -n a && 5 -gt Q ]]",
+    ] {
+        assert_refused(&running(command), &"a[$(id)]".into(), "would be run as code");
+        assert_as_in_salt(&running(command), &"5".into());
+    }
+}
+
+#[test]
+fn a_shell_is_recognised_however_it_is_started() {
+    for state in [
+        running("trap \"rm -f ./X\" 0"),
+        running("bash -c -euo pipefail 'echo X'"),
+        running("docker exec a su -c 'echo X'"),
+        "a: {cmd.run: [name: 'cd /;bash', stdin: 'echo {{ x }}']}".into(),
+        "a: {module.run: [cmd.run: [cmd: [bash], stdin: 'echo {{ x }}']]}".into(),
+        r##"a: {file.managed: [contents: ["#!/bin/sh\t-e", 'echo {{ x }}']]}"##.into(),
+    ] {
+        assert_refused(&state, &"a;id".into(), "adds a command");
+    }
+}
+
+#[test]
+fn quoted_text_passes_in_ordinary_commands() {
+    for command in [
+        "bash -euo pipefail deploy.sh Q",
+        "bash \"$HOME/deploy.sh\" Q",
+        "sudo -iu app logger Q",
+        "useradd -c Q -s /bin/bash bob",
+        "apt-get install sudo && echo 'now use bash' Q",
+        "trap 'rm -f \"$file\"' 0; . /etc/profile; echo Q",
+        "[[ $# -gt 0 && -n Q ]] && grep -v Q log",
+        "ssh db uptime | grep Q",
+        "python3 -u app.py --name Q",
+        "perl -ne 'print' Q",
+    ] {
+        assert_as_in_salt(&running(command), &"it's $(full); really".into());
+    }
+}
+
+#[test]
 fn a_value_of_another_type_adds_nothing_either() {
     assert_refused(&running("kill X"), &json!(-1), "adds an option");
     assert_refused(&running("echo X"), &json!(["a", "b"]), "adds an expansion");
