@@ -34,6 +34,12 @@ const KEYWORD_MAPS: [&str; 3] = ["kwarg", "kwargs", "job_kwargs"];
 /// The arguments whose entries a later template gets as its variables.
 const VARIABLES: [&str; 3] = ["pillar", "context", "defaults"];
 
+/// The arguments that a function renders if `template` is set.
+const RENDERED: [&str; 8] = ["contents", "content", "text", "name", "cmd", "cwd", "path", "dest"];
+
+/// The modules whose arguments other than [`RENDERED`] are data, or the variables of a template.
+const MODULES_WITH_VARIABLES: [&str; 5] = ["cmd", "cp", "cron", "debconf", "file"];
+
 /// A call of an execution function, a runner or a state function, with marked arguments.
 #[derive(Clone, Default)]
 pub(crate) struct Call {
@@ -136,6 +142,17 @@ impl Call {
         self.function.starts_with("cmd.script")
             || self.function == "cp.get_template"
             || self.keywords.contains_key("template")
+    }
+
+    /// Returns whether the function may render its argument `name`, given that `template` is set.
+    fn may_render(&self, name: &str, is_jinja: bool) -> bool {
+        match self.function.split('.').next().unwrap_or_default() {
+            _ if RENDERED.contains(&name) => true,
+            _ if VARIABLES.contains(&name) || name == "password" => false,
+            "archive" => true,
+            // For `lxc`, `git` and others, `template` is not the name of an engine.
+            module => is_jinja && !MODULES_WITH_VARIABLES.contains(&module),
+        }
     }
 
     /// Returns this state with the values that it will take from `pillar` when it runs, through
@@ -459,6 +476,17 @@ impl Guard {
         }
         arguments.extend(call.keywords.iter().map(|(name, value)| (name.as_str(), value)));
 
+        // A dry run executes the `test_name` in `stateful` in place of `name`.
+        let mut test_names = Vec::new();
+        let stateful = call.keywords.get("stateful").filter(|_| call.function.starts_with("cmd."));
+        for option in stateful.into_iter().flat_map(items) {
+            if option.kind() != ValueKind::Map {
+                self.require(&option, is_plain, Harm::Code)?;
+            }
+            test_names.extend(get(&option, "test_name"));
+        }
+        arguments.extend(test_names.iter().map(|test_name| ("name", test_name)));
+
         let engine = arguments.iter().find(|(name, value)| *name == "template" && value.is_true());
         let is_script_function =
             call.function.starts_with("cmd.script") && !call.keywords.contains_key("__id__");
@@ -490,10 +518,9 @@ impl Guard {
             }
 
             // With `template`, a function renders its own arguments.
-            let is_rendered = ["contents", "content", "text", "name", "cmd", "cwd", "path", "dest"];
-            if let Some((_, engine)) = engine.filter(|_| is_rendered.contains(name)) {
+            let is_jinja = engine.is_some_and(|(_, engine)| engine.as_str() == Some("jinja"));
+            if let Some((_, engine)) = engine.filter(|_| call.may_render(name, is_jinja)) {
                 self.forbid(engine, Harm::Program)?;
-                let is_jinja = engine.as_str() == Some("jinja");
                 self.check_argument(if is_jinja { Role::Template } else { Role::Code }, value)?;
             }
         }

@@ -218,6 +218,7 @@ fn every_argument_that_is_run_is_checked() {
         ("a: {cmd.script: [source: 'salt://a', args: '{{ x }}']}", "a b", "adds a word"),
         ("a: {cmd.script: [source: 'https://{{ x }}/a']}", "evil", "chooses a program"),
         ("a: {cmd.run: [undo: 'rm {{ x }}']}", "a;id", "adds a command"),
+        ("a: {cmd.run: [stateful: [test_name: 'echo {{ x }}']]}", "a;id", "adds a command"),
         ("a: {cmd.run: [shell: {{ x }}]}", "/tmp/a", "chooses a program"),
         ("a: {cmd.run: [env: [LD_PRELOAD: {{ x }}]]}", "/tmp/a", "chooses a program"),
         ("a: {cmd.run: [env: {{ x }}]}", "{A: b}", "chooses a program"),
@@ -317,6 +318,23 @@ fn every_argument_that_is_run_is_checked() {
 }
 
 #[test]
+fn with_a_template_engine_any_argument_may_be_rendered() {
+    for call in [
+        "archive.gzip: ['{{ x }}', jinja]",
+        "archive.gunzip: [gzipfile: '{{ x }}', template: mako]",
+        "archive.tar: [cf, '{{ x }}', template: jinja]",
+        "archive.zip: [/a, ['{{ x }}'], template: jinja]",
+        "archive.unzip: [/a, /b, excludes: '{{ x }}', template: jinja]",
+        "custom.function: [anything: '{{ x }}', template: jinja]",
+    ] {
+        let state = format!("a: {{module.run: [{call}]}}");
+
+        assert_refused(&state, &"/{{ 1 }}".into(), "would be run as code");
+        assert_as_in_salt(&state, &"/srv/a".into());
+    }
+}
+
+#[test]
 fn a_value_in_the_arg_of_a_peer_call_may_become_only_a_number_or_a_boolean() {
     let publishing = |arg: &str| {
         format!("a: {{module.run: [publish.publish: [b, test.arg, {{{{ {arg} | json }}}}]]}}")
@@ -346,6 +364,7 @@ fn a_slot_for_the_mine_is_refused_where_a_printed_value_could_be() {
         "a: {cmd.run: [name: SLOT]}",
         "a: {cmd.script: [args: [SLOT]]}",
         "a: {cmd.run: [shell: SLOT]}",
+        "a: {cmd.run: [stateful: SLOT]}",
         "a: {cmd.run: [env: SLOT]}",
         "a: {cmd.run: [env: [LD_PRELOAD: SLOT]]}",
         "a: {cmd.run: [name: sh, stdin: SLOT]}",
@@ -386,6 +405,8 @@ fn arguments_that_are_data_may_hold_anything() {
     for state in [
         "a: {cmd.run: [stdin: {{ x | json }}, env: {TEXT: {{ x | json }} }]}",
         "a: {file.managed: [template: jinja, context: {text: {{ x | json }} }]}",
+        "a: {file.managed: [template: jinja, text_variable: {{ x | json }}]}",
+        "a: {lxc.present: [template: debian, note: {{ x | json }}]}",
         "a: {file.managed: [contents: {{ x | json }}]}",
         "a: {event.send: [cmd: {{ x | json }}]}",
         "{{ x | json }}: {test.nop: []}",
