@@ -36,6 +36,7 @@ pub mod pillar;
 pub mod reactor;
 pub mod run;
 pub mod secrets;
+mod slot;
 pub mod top;
 mod tree;
 mod warnings;

@@ -11,6 +11,7 @@ use crate::data::{
     MARKS_KEY, Value, ValueKind, from_json, get, items, list_of, lookup_path, map_of, pairs,
     python_str, to_json,
 };
+use crate::slot::parse as parse_slot;
 use crate::words::{SALT_WORDS, read_word};
 use indexmap::IndexMap;
 use saltern_wire::catalog;
@@ -55,6 +56,14 @@ pub(crate) struct Surroundings {
     pub pillar: Value,
     /// Whether the states are those of an orchestration, and so run on other hosts.
     pub is_orchestration: bool,
+}
+
+/// The part of the pillar that a slot reads.
+enum PillarRead {
+    /// The slot returns this value.
+    Exact(Value),
+    /// The slot may return anything that is made from this value.
+    Within(Value),
 }
 
 /// The meaning that a function gives to an argument.
@@ -109,6 +118,35 @@ impl Role {
     }
 }
 
+impl PillarRead {
+    /// Returns what the slot `value` reads from `pillar`. Returns `None` if `value` is no slot for
+    /// `pillar.*` or `config.*`, or if the pillar lacks its key.
+    fn of(value: &Value, pillar: &Value) -> Option<Self> {
+        let slot = parse_slot(value.as_str()?)?;
+        let Invocation { function, arguments, keywords } = &slot.call;
+        if !function.starts_with("pillar.") && !function.starts_with("config.") {
+            return None;
+        }
+
+        // Any further argument, such as `delimiter` or `merge`, can change the result.
+        let is_lookup = ["pillar.get", "pillar.fetch", "config.get"].contains(&function.as_str())
+            && arguments.len() <= 2
+            && keywords.keys().all(|name| ["key", "default"].contains(&name.as_str()));
+        let key = match (arguments.first(), keywords.get("key")) {
+            (Some(key), None) | (None, Some(key)) if is_lookup => Value::from(key.as_str()?),
+            _ => return Some(Self::Within(pillar.clone())),
+        };
+
+        let master = || get(pillar, "master").filter(|_| function == "config.get");
+        let mut found =
+            lookup_path(pillar, &key, ":").or_else(|| lookup_path(&master()?, &key, ":"))?;
+        if let Some(path) = &slot.path {
+            found = lookup_path(&found, &path.as_str().into(), ".")?;
+        }
+        Some(if slot.suffix.is_empty() { Self::Exact(found) } else { Self::Within(found) })
+    }
+}
+
 impl Call {
     /// Returns the call as JSON, without its marks.
     pub(crate) fn to_invocation(&self) -> Invocation {
@@ -158,24 +196,21 @@ impl Call {
     /// Returns this state with the values that it will take from `pillar` when it runs, through
     /// `contents_pillar` or a slot.
     fn with_values_from(&self, pillar: &Value) -> Self {
-        let look_up = |key: &str| lookup_path(pillar, &key.into(), ":");
-        let mut fill_slot = |value: &Value| {
-            let (function, arguments) =
-                value.as_str()?.strip_prefix("__slot__:salt:")?.split_once('(')?;
-            let key = arguments.split([',', ')']).next()?.trim().trim_start_matches("key=");
-            look_up(key.trim_matches(['"', '\'']))
-                .filter(|_| ["pillar.get", "config.get"].contains(&function))
+        let mut fill_slot = |value: &Value| match PillarRead::of(value, pillar)? {
+            PillarRead::Exact(found) => Some(found),
+            PillarRead::Within(_) => None,
         };
 
         let mut state = self.clone();
         for value in state.keywords.values_mut() {
             *value = replace(value, &mut fill_slot).unwrap_or_else(|| value.clone());
         }
-        if let Some(keys) = self.keywords.get("contents_pillar") {
-            let contents = items(keys).into_iter().filter_map(|key| look_up(&python_str(&key)));
-            state
-                .keywords
-                .insert("contents".into(), list_of(contents.flat_map(|found| items(&found))));
+        if let Some(keys) = state.keywords.get("contents_pillar").map(items) {
+            let delimiter = state.keywords.get("contents_delimiter").filter(|text| text.is_true());
+            let delimiter = delimiter.map_or_else(|| ":".to_owned(), python_str);
+            let look_up = |key: &Value| lookup_path(pillar, &python_str(key).into(), &delimiter);
+            let contents = keys.iter().filter_map(look_up).flat_map(|found| items(&found));
+            state.keywords.insert("contents".into(), list_of(contents));
         }
         state
     }
@@ -218,7 +253,7 @@ impl Guard {
         arguments: &mut IndexMap<String, Value>,
         surroundings: &Surroundings,
     ) -> Checked {
-        check_foreign_slots(function, arguments)?;
+        check_foreign_slots(function, arguments, &source_of_slot)?;
         if !self.is_active() {
             return Ok(());
         }
@@ -229,7 +264,7 @@ impl Guard {
             self.move_written_keywords(&mut call)?;
         }
         self.check_state(&call)?;
-        self.check_state(&call.with_values_from(&surroundings.pillar))?;
+        self.check_pillar_reads(&call, &surroundings.pillar)?;
 
         if surroundings.is_orchestration || call.passes_variables_on() {
             self.export_variables(&mut call);
@@ -393,6 +428,30 @@ impl Guard {
             state.keywords.insert("arg".into(), list_of(call.positional));
         }
         Ok(())
+    }
+
+    /// Checks `state` with the values that it will take from `pillar` when it runs.
+    fn check_pillar_reads(&self, state: &Call, pillar: &Value) -> Checked {
+        self.check_state(&state.with_values_from(pillar))?;
+
+        let quoting_slot = |slot: &Value, source: Source| {
+            Source::new(source.kind, source.sender, &python_str(slot))
+        };
+        let of_unknown_result = |slot: &Value| match PillarRead::of(slot, pillar)? {
+            PillarRead::Exact(_) => None,
+            PillarRead::Within(read) => Some(quoting_slot(slot, self.source_in(&read)?)),
+        };
+        check_foreign_slots(&state.function, &state.keywords, &of_unknown_result)?;
+
+        // Even a known result arrives without its marks.
+        let of_known_result = |slot: &Value| match PillarRead::of(slot, pillar)? {
+            PillarRead::Exact(found) => {
+                let refusal = self.require(&found, is_plain, Harm::Slot).err()?;
+                Some(quoting_slot(slot, refusal.source))
+            }
+            PillarRead::Within(_) => None,
+        };
+        check_places_of_slots(state, &of_known_result)
     }
 
     fn check_state(&self, state: &Call) -> Checked {
@@ -881,42 +940,25 @@ impl Guard {
 /// where a printed one could be refused.
 ///
 /// A slot gets its value only when its state runs, and no guard sees that value. So the state is
-/// checked now, with each of [`WORST_SLOT_RESULTS`] in place of the slot.
-fn check_foreign_slots(function: &str, arguments: &IndexMap<String, Value>) -> Checked {
-    let first_slot_in = |value: &Value| {
-        let mut sources = Vec::new();
-        visit_scalars(value, &mut |scalar| sources.extend(source_of_slot(scalar)));
-        sources.into_iter().next()
-    };
-    if arguments.values().all(|value| first_slot_in(value).is_none()) {
+/// checked now, with each of [`WORST_SLOT_RESULTS`] in place of the slot. `source_of` tells which
+/// values are such slots.
+fn check_foreign_slots(
+    function: &str,
+    arguments: &IndexMap<String, Value>,
+    source_of: &dyn Fn(&Value) -> Option<Source>,
+) -> Checked {
+    if arguments.values().all(|value| first_slot_in(value, source_of).is_none()) {
         return Ok(());
     }
 
-    // The result would reach other templates or a shell script without a mark, or would choose a
-    // call's arguments.
-    let is_script = |lines: &Value| {
-        children(lines).first().is_some_and(|line| shell::is_shebang(&python_str(line)))
-    };
     let state = Call { function: function.into(), keywords: arguments.clone(), ..Call::default() };
-    let keyword_map = state.wrapper().and_then(|wrapper| wrapper.map);
-    for (name, value) in arguments {
-        let source = match Role::of(&state, name) {
-            Role::Pillar => first_slot_in(value),
-            _ if VARIABLES.contains(&name.as_str()) || is_script(value) => first_slot_in(value),
-            _ if KEYWORD_MAPS.contains(&name.as_str()) => source_of_slot(value),
-            _ if keyword_map.is_some_and(|map| map.name == name) => source_of_slot(value),
-            _ => None,
-        };
-        if let Some(source) = source {
-            return Err(Refusal { source, harm: Harm::Slot });
-        }
-    }
+    check_places_of_slots(&state, source_of)?;
 
     for result in WORST_SLOT_RESULTS {
         // A new guard knows no other marks, so whatever it refuses is a slot.
         let guard = Guard::default();
         let mut fill_slot = |value: &Value| {
-            let source = source_of_slot(value)?;
+            let source = source_of(value)?;
             guard.mark_scalar(&Value::from(result), || source, None)
         };
         let mut filled = state.clone();
@@ -933,11 +975,42 @@ fn check_foreign_slots(function: &str, arguments: &IndexMap<String, Value>) -> C
     Ok(())
 }
 
+/// Fails if the result of a slot in `state` would reach other templates or a shell script without a
+/// mark, or would choose a call's arguments. `source_of` tells which values are such slots.
+fn check_places_of_slots(state: &Call, source_of: &dyn Fn(&Value) -> Option<Source>) -> Checked {
+    let is_script = |lines: &Value| {
+        children(lines).first().is_some_and(|line| shell::is_shebang(&python_str(line)))
+    };
+    let keyword_map = state.wrapper().and_then(|wrapper| wrapper.map);
+    for (name, value) in &state.keywords {
+        let source = match Role::of(state, name) {
+            Role::Pillar => first_slot_in(value, source_of),
+            _ if VARIABLES.contains(&name.as_str()) || is_script(value) => {
+                first_slot_in(value, source_of)
+            }
+            _ if KEYWORD_MAPS.contains(&name.as_str()) => source_of(value),
+            _ if keyword_map.is_some_and(|map| map.name == name) => source_of(value),
+            _ => None,
+        };
+        if let Some(source) = source {
+            return Err(Refusal { source, harm: Harm::Slot });
+        }
+    }
+    Ok(())
+}
+
+/// Returns the first source that `source_of` finds for a scalar within `value`.
+fn first_slot_in(value: &Value, source_of: &dyn Fn(&Value) -> Option<Source>) -> Option<Source> {
+    let mut sources = Vec::new();
+    visit_scalars(value, &mut |scalar| sources.extend(source_of(scalar)));
+    sources.into_iter().next()
+}
+
 /// Returns the source of the result, if `value` is a slot whose function returns a foreign value.
 fn source_of_slot(value: &Value) -> Option<Source> {
     let slot = value.as_str()?;
-    let (function, _) = slot.strip_prefix("__slot__:salt:")?.split_once('(')?;
-    Some(Source::new(SourceKind::of_function(function.trim())?, None, slot))
+    let kind = SourceKind::of_function(&parse_slot(slot)?.call.function)?;
+    Some(Source::new(kind, None, slot))
 }
 
 /// Fails unless each foreign text in `slot` is a plain word among the arguments of its function.

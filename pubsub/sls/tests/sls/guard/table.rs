@@ -309,6 +309,47 @@ fn what_a_state_takes_from_the_pillar_later_is_checked_too() {
 }
 
 #[test]
+fn a_slot_for_the_pillar_is_checked_however_it_is_written() {
+    let case = Case { source: SourceKind::Mine, sent: &json!("a;id {{ 1 }}") };
+    let body = "{x: {{ ('echo ' ~ x) | json }}, own: uptime}";
+    let pillar = case.run(Kind::Pillar, body).unwrap().unwrap();
+    let render = |state: &str, slot: &str| {
+        let state = state.replace("SLOT", &format!("'__slot__:salt:{slot}'"));
+        case.render(Kind::State, &state, pillar.clone())
+    };
+
+    for (slot, reason) in [
+        ("pillar.get(default=a, key=x)", "adds a command"),
+        ("pillar.get(key = x)", "adds a command"),
+        ("pillar.get (x)", "adds a command"),
+        ("pillar.fetch(x)", "adds a command"),
+        ("pillar.get(x) ~ b", "is a slot"),
+        ("pillar.item(x).x", "is a slot"),
+        ("config.option(x)", "is a slot"),
+    ] {
+        let refusal = render("a: {cmd.run: [name: SLOT]}", slot).unwrap_err();
+        assert!(refusal.contains(reason), "{slot}: {refusal}");
+        assert!(render("a: {cmd.run: [name: cat, stdin: SLOT]}", slot).is_ok(), "{slot}");
+    }
+    assert!(render("a: {cmd.run: [name: SLOT]}", "pillar.get(own) ~ b").is_ok());
+
+    let with_context = "a: {file.managed: [template: jinja, context: {v: SLOT}]}";
+    assert!(render(with_context, "pillar.get(x)").unwrap_err().contains("is a slot"));
+    assert!(render(with_context, "pillar.get(own)").is_ok());
+}
+
+#[test]
+fn contents_from_the_pillar_are_checked_with_any_delimiter() {
+    let case = Case { source: SourceKind::Mine, sent: &json!("a {{ 1 }}") };
+    let pillar = case.run(Kind::Pillar, "x: {b: {{ x | json }} }").unwrap().unwrap();
+    let state = "a: {file.managed: [contents_pillar: x/b, contents_delimiter: /, template: jinja]}";
+
+    let refusal = case.render(Kind::State, state, pillar).unwrap_err();
+
+    assert!(refusal.contains("as code"), "{refusal}");
+}
+
+#[test]
 fn the_context_of_a_script_stays_foreign_on_another_host() {
     let arguments = "[tgt: b, args: [source: 'salt://a', context: {v: {{ x | json }} }]]";
     for (source, kind, body) in [
