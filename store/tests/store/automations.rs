@@ -504,6 +504,45 @@ fn a_started_runner_ends_once_and_its_rule_gets_the_result() {
 }
 
 #[test]
+fn a_glob_allows_no_runner_that_gives_a_limited_token_access_to_the_master() {
+    let cases: [(&str, &[&str], &str, bool); 9] = [
+        ("*", &[], "salt.cmd", false),
+        ("salt.*", &[], "salt.cmd", false),
+        ("salt.cmd", &[], "salt.cmd", false),
+        ("salt.*", &["saltern_master"], "salt.cmd", true),
+        ("shop.*", &["saltern_master"], "salt.cmd", false),
+        ("*", &[], "http.update_ca_bundle", false),
+        ("sdb.*", &[], "sdb.get", false),
+        ("sdb.get", &[], "sdb.get", true),
+        ("*", &[], "shop.run", true),
+    ];
+    for (pattern, targets, function, is_allowed) in cases {
+        let mut world = World::new(&json!({}));
+        let token = ApiToken::from_random([1; 40]);
+        let grant = Grant {
+            runners: vec![pattern.into()],
+            targets: targets.iter().map(ToString::to_string).collect(),
+            ..Grant::from_role(Role::Operator)
+        };
+        let id = token.id;
+        let public_key = token.public_key();
+        let name = "ci".into();
+        let create = AccessCommand::Create { id, public_key, name, grant, ttl_ms: 60_000 };
+        world.replica.run(Command::Access(create)).unwrap();
+
+        let ci = Actor { name: "ci".into(), role: Role::Operator, token: Some(id) };
+        let run = AutomationCommand::Run(world.call(function, "1", RunnerWork::Start));
+        let applied = world.replica.run_as(ci, Command::Automation(run));
+
+        if is_allowed {
+            assert!(applied.is_ok(), "{pattern} for {function}: {applied:?}");
+        } else {
+            assert_refused(applied, "not allowed to start the runner");
+        }
+    }
+}
+
+#[test]
 fn a_token_calls_runners_under_its_own_grant_until_it_is_revoked() {
     let mut world = World::new(&json!({}));
     let token = ApiToken::from_random([1; 40]);

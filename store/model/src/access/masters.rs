@@ -7,7 +7,9 @@ use super::PatternList;
 use super::format_patterns;
 use super::{AccessError, Denied, Grant, PATTERNS_MAX, ReadScope, Role, check_globs, excerpt};
 use saltern_wire::MinionId;
+use saltern_wire::id::MASTER_ID;
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, MINION_ID_BYTES_MAX};
+use saltern_wire::runner::catalog::SALT_CMD;
 use saltern_wire::sensitive::Sensitive;
 use saltern_wire::target::Glob;
 use saltern_wire::value::MASK;
@@ -15,7 +17,34 @@ use saltern_wire::value::MASK;
 /// The maximum length in bytes of a glob of event tags, and of a URL prefix.
 const PATTERN_BYTES_MAX: usize = 255;
 
+/// Salt's own runners whose arguments choose code, files or secrets of the master. An entry that
+/// ends with a dot stands for a whole module. The state machine reads this list, so a change needs
+/// a new feature level.
+const PRIVILEGED_RUNNERS: [&str; 14] = [
+    SALT_CMD,
+    "ddns.",
+    "digicertapi.",
+    "drac.",
+    "http.update_ca_bundle",
+    "lxc.",
+    "nacl.",
+    "network.wollist",
+    "sdb.",
+    "test.get_opts",
+    "thin.",
+    "vault.",
+    "venafiapi.",
+    "virt.",
+];
+
 impl Grant {
+    /// Returns whether the holder of this grant may see the masters' pillar and run code on their
+    /// hosts. It must be allowed every job, or have the id of the masters among its targets. A glob
+    /// that matches this id does not count, because it was written for minions.
+    pub fn is_trusted_with_masters(&self) -> bool {
+        self.allows_any_job() || self.all_targets().iter().any(|id| id == MASTER_ID)
+    }
+
     /// Checks that this grant allows sending an event with `tag`. `caller` is the name of the
     /// grant's holder, for the error message.
     ///
@@ -69,6 +98,21 @@ impl Grant {
     pub fn may_start_runner(&self, caller: &str, function: &str) -> Result<(), Denied> {
         let is_listed = any_glob_matches(&self.runners, function);
         self.require_listed(caller, is_listed, MasterAction::StartRunner, function, &self.runners)
+    }
+
+    /// Checks that this grant allows running the runner `function` in a master's own processes.
+    ///
+    /// Fails like [`Self::may_start_runner`]. Unless the holder is trusted with the masters, it
+    /// also fails for a privileged runner that only a glob matches, and for `salt.cmd`.
+    pub fn may_run_on_master(&self, caller: &str, function: &str) -> Result<(), Denied> {
+        self.may_start_runner(caller, function)?;
+
+        // The name `salt.cmd` may have been given for its jobs on the orchestration minion.
+        let is_named = function != SALT_CMD && self.runners.iter().any(|name| name == function);
+        if is_named || !is_privileged_runner(function) || self.is_trusted_with_masters() {
+            return Ok(());
+        }
+        Err(Denied::PrivilegedRunner { who: caller.into(), function: excerpt(function) })
     }
 
     /// Checks that this grant allows planning, creating, recording and starting the machine `name`.
@@ -168,6 +212,14 @@ impl Grant {
             allowed: format_patterns(patterns),
         })
     }
+}
+
+/// Returns whether `function` is one of Salt's runners that a glob does not allow, because its
+/// arguments choose code, files or secrets of the master.
+pub fn is_privileged_runner(function: &str) -> bool {
+    let covers =
+        |entry: &str| entry == function || (entry.ends_with('.') && function.starts_with(entry));
+    PRIVILEGED_RUNNERS.into_iter().any(covers)
 }
 
 /// Returns `url` without its user information, path and query, which often hold a password.

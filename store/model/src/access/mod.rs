@@ -35,7 +35,7 @@ pub use call::{CallPattern, CallPatternError};
 pub use codes::{MasterAction, NameKind, PatternList};
 pub use identity::{Identity, Provider, user_token_id};
 pub(crate) use masters::masked_url;
-pub use masters::site_of;
+pub use masters::{is_privileged_runner, site_of};
 pub use rules::{AccessRule, AccessRules, RulesError};
 pub use union::JobPermissions;
 
@@ -44,8 +44,9 @@ use saltern_wire::authoriser::{Excess, Verdict};
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::function::Invocation;
-use saltern_wire::id::TokenId;
+use saltern_wire::id::{MASTER_ID, TokenId};
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, MINION_ID_BYTES_MAX, NAME_BYTES_MAX};
+use saltern_wire::runner::catalog::SALT_CMD;
 use saltern_wire::target::{Budget, Glob, OverBudget};
 use saltern_wire::{LogicalTime, MinionId};
 use schemars::JsonSchema;
@@ -368,6 +369,22 @@ pub enum Denied {
         /// The name of the caller.
         who: String,
     },
+    /// A pattern matches the runner, but the runner would give the caller access to a master.
+    #[error(
+        "{who} is not allowed to start the runner {function}, which can use the files and \
+         programs of a master; ask an admin {}, or for the target saltern_master",
+        if function.as_str() == SALT_CMD {
+            "to set orchestration_minion"
+        } else {
+            "to allow this runner by its full name"
+        }
+    )]
+    PrivilegedRunner {
+        /// The name of the caller.
+        who: String,
+        /// The requested runner.
+        function: String,
+    },
 }
 
 impl Denied {
@@ -431,9 +448,11 @@ impl Grant {
         self.check_master_patterns()?;
 
         // A grant that allows something other than jobs needs no function or target patterns.
+        // The id of the masters is no target of jobs.
         let allows_other_work = !self.push.is_empty() || !self.master_permissions().is_empty();
-        if allows_other_work && self.allowed_functions().is_empty() && self.targets.is_empty() {
-            return Ok(());
+        let has_minions = self.targets.iter().any(|target| target != MASTER_ID);
+        if allows_other_work && self.allowed_functions().is_empty() && !has_minions {
+            return check_globs(PatternList::Targets, &self.targets, MINION_ID_BYTES_MAX);
         }
 
         // Check the argument patterns.

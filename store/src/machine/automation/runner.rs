@@ -72,10 +72,10 @@ pub(super) fn authorize(
         }
         // The function runs with the permissions in `granted`, which limit what it reads.
         RunnerWork::Read => Ok(()),
-        RunnerWork::Start
-        | RunnerWork::UpdateFiles
-        | RunnerWork::Control(_)
-        | RunnerWork::ClearMine { .. } => granted.may_start_runner(caller, &action.call.function),
+        RunnerWork::Start => granted.may_run_on_master(caller, &action.call.function),
+        RunnerWork::UpdateFiles | RunnerWork::Control(_) | RunnerWork::ClearMine { .. } => {
+            granted.may_start_runner(caller, &action.call.function)
+        }
     }
 }
 

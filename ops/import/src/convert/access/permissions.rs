@@ -1,11 +1,12 @@
 //! Collects the permissions in the list of one user or group, and turns them into grants.
 
 use super::patterns::{call_pattern, exact_name, may_overlap, target_globs, to_glob};
-use saltern_model::access::{CallPattern, Grant, Role};
+use saltern_model::access::{CallPattern, Grant, Role, is_privileged_runner};
 use saltern_salt_config::items;
 use saltern_wire::Value;
 use saltern_wire::catalog;
-use saltern_wire::runner::catalog::{RUNNERS, Runner};
+use saltern_wire::id::MASTER_ID;
+use saltern_wire::runner::catalog::{RUNNERS, Runner, SALT_CMD};
 use saltern_wire::target::Glob;
 use std::collections::BTreeMap;
 
@@ -144,7 +145,14 @@ impl Permissions {
         for (targets, calls) in self.calls.clone() {
             grants.push(Grant { calls, targets, ..operator() });
         }
-        grants.extend(Some(self.master_grant(losses)).filter(|grant| *grant != operator()));
+
+        // In Salt, `salt.cmd` runs any function on the master.
+        let mut on_masters = self.master_grant(losses);
+        let has_cmd = on_masters.may_start_runner("", SALT_CMD).is_ok();
+        if has_cmd && !grants.iter().any(Grant::is_trusted_with_masters) {
+            on_masters.targets.push(MASTER_ID.into());
+        }
+        grants.extend(Some(on_masters).filter(|grant| *grant != operator()));
 
         if !self.custom_globs.is_empty() {
             let consequence = format!(
@@ -206,6 +214,12 @@ impl Permissions {
         if has_alias && !self.allows("state.orchestrate") {
             runners.push("state.orchestrate".into());
         }
+
+        // A name in Salt's list has become a glob, which does not allow a privileged runner.
+        let names = self.runners.iter().filter_map(|glob| glob.strip_suffix('*'));
+        let is_full = |name: &&str| !name.ends_with('.') && !name.contains(['*', '?', '[']);
+        let privileged = names.filter(is_full).filter(|name| is_privileged_runner(name));
+        runners.extend(privileged.map(str::to_owned));
 
         let creating = ["cloud.profile", "cloud.map_run", "cloud.action"];
         Grant {

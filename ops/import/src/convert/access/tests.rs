@@ -115,6 +115,20 @@ fn runners_wheel_functions_and_jobs_are_separate_permissions() {
 }
 
 #[test]
+fn a_user_keeps_the_privileged_runners_that_salt_allows() {
+    for (list, function, is_trusted) in [
+        ("'@runner'", "salt.cmd", true),
+        ("'@runner': [salt.cmd]", "salt.cmd", true),
+        ("'@sdb': [get]", "sdb.get", false),
+    ] {
+        let grant = grant_of(&convert_list(list), Provider::Pam, "a").unwrap();
+
+        assert_eq!(grant.may_run_on_master("a", function), Ok(()), "{list}");
+        assert_eq!(grant.is_trusted_with_masters(), is_trusted, "{list}");
+    }
+}
+
+#[test]
 fn the_list_for_all_users_does_not_widen_that_of_a_named_user() {
     let master = "external_auth: {pam: {'*': [test.ping, cmd.run], a: [test.ping], web%: [pkg.*]}}";
 
