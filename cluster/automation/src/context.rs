@@ -118,6 +118,7 @@ impl Context {
             None => self.latest_revisions(source.waiter).await,
         };
         let request = map.render_request(&source.name, source.grant, revisions)?;
+        let request = CompileRequest { by_automation: source.by_automation, ..request };
         map.plan(self.reactions.show_orchestration(request).await?)
     }
 

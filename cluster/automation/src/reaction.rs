@@ -151,7 +151,7 @@ pub(crate) async fn plan(
                 fail(confinement.refusal(source.function.as_deref().unwrap_or_default()))
             }
             (Ok(Request::Runner(call)), None) => {
-                let rule = CallSource::new(definition.subject(), &definition.grant);
+                let rule = CallSource::of_automation(definition.subject(), &definition.grant);
                 let waiter = EditsWaiter::Reaction(event.revision);
                 let source = CallSource { pinned_key: key_of(event), waiter, ..rule };
                 plan_runner(context, call, source).await?

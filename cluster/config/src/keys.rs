@@ -668,9 +668,12 @@ saltern_config_loader::keys! {
 
             /// Whether pillar templates, reaction files and Python runners may run commands and
             /// read files on the master. If so, every operator who may push pillar, a rule's
-            /// `salt://` file or the Python modules of `base` can read the master's keys. It also
-            /// allows Python returners, lets templates call the state tree's `_modules`, and lets
-            /// an admin choose any path for a returner.
+            /// `salt://` file or the Python modules of `base` can read the master's keys. So can
+            /// an operator with the target `saltern_master` or with every job, who may start an
+            /// orchestration or `salt.cmd`, and the author of an orchestration that such an
+            /// operator, an admin, a rule or a schedule starts. The key also allows Python
+            /// returners, lets templates call the state tree's `_modules`, and lets an admin choose
+            /// any path for a returner.
             #[key(Boolean, default = "false")]
             pillar_host_access: bool,
 

@@ -17,6 +17,12 @@ impl PillarMaster {
     ///
     /// Fails if it is among the `salt_options`, and templates may not read those.
     pub(crate) fn option(&self, name: &str) -> Result<Value, String> {
+        self.option_for(name, self.config.host_access)
+    }
+
+    /// Works like [`Self::option`] for a template that may read `salt_options` only if it
+    /// `has_host_access`.
+    pub(crate) fn option_for(&self, name: &str, has_host_access: bool) -> Result<Value, String> {
         let tables = self.tables();
         let current_roots = |tree| self.roots(tree, &tables.current_revisions(tree));
         Ok(match name {
@@ -26,7 +32,7 @@ impl PillarMaster {
             "ext_pillar_first" => self.config.external_first.into(),
             "pillar_safe_render_error" => (!self.config.tells_causes).into(),
             _ => match self.config.bridge.options.get(name) {
-                Some(_) if !self.config.host_access => {
+                Some(_) if !has_host_access => {
                     return Err(saltern_sls::master_calls::hidden_option(name).message);
                 }
                 configured => configured.cloned().unwrap_or_default(),

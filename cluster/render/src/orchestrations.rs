@@ -10,6 +10,10 @@
 //! the masters. For any other starter, a template that looks up one of its keys fails, because it
 //! would otherwise go on with a default.
 //!
+//! The starter chooses the file and its input. Commands, Python and `salt_options` are therefore
+//! only for a starter who is trusted with the masters, and for rules and schedules, which only
+//! admins can define.
+//!
 //! Compiling has no effect, so it may be repeated. It stops where a template needs the result of a
 //! job, and the caller compiles again when it has that result.
 //!
@@ -75,6 +79,9 @@ pub struct CompileRequest {
     pub grant: Grant,
     /// Whether an operator has chosen the arguments. An event may have chosen those of a rule.
     pub by_operator: bool,
+    /// Whether a rule or a schedule has made the call, itself or through its orchestration.
+    #[serde(default)]
+    pub by_automation: bool,
     /// The results of the jobs that the templates have opened, in the order of their calls.
     #[serde(default)]
     pub answers: Vec<Answer>,
@@ -126,6 +133,7 @@ impl CompileRequest {
             test: false,
             grant,
             by_operator: false,
+            by_automation: false,
             answers: Vec::new(),
         }
     }
@@ -183,11 +191,14 @@ impl CompileRequest {
         }
     }
 
-    /// Returns whether the templates see the masters' pillar. The starter must be allowed every
-    /// job, or have the id of the masters among its targets. A glob that matches this id does not
-    /// count, because it was written for minions.
+    /// Returns whether the templates see the masters' pillar.
     fn sees_master_pillar(&self) -> bool {
-        self.grant.allows_any_job() || self.grant.all_targets().iter().any(|id| id == MASTER_ID)
+        self.grant.is_trusted_with_masters()
+    }
+
+    /// Returns whether the templates get what `pillar_host_access` allows, if that is set.
+    fn may_access_host(&self) -> bool {
+        self.by_automation || self.grant.is_trusted_with_masters()
     }
 
     /// Returns the top-level keys of the masters' `pillar` that would affect what templates see.
@@ -324,7 +335,8 @@ fn perform<T: DeserializeOwned>(
     task.inputs.bridge = config.bridge.enabled;
 
     // `salt_options` may hold passwords, so only templates that can read its file see it.
-    if config.host_access {
+    let has_host_access = config.host_access && request.may_access_host();
+    if has_host_access {
         let own = std::mem::replace(&mut task.inputs.options, config.bridge.options.clone());
         task.inputs.options.extend(own);
     }
@@ -332,7 +344,8 @@ fn perform<T: DeserializeOwned>(
     let revisions = &request.revisions.files;
     let mut files =
         ReactionHost::of_state_tree(Arc::clone(master), request.grant.clone(), revisions)?;
-    files.template_data = config.host_access.then(|| Minion {
+    files.withholds_host = config.host_access && !has_host_access;
+    files.template_data = has_host_access.then(|| Minion {
         grains: from_json(&task.inputs.grains.clone().into(), false),
         pillar: without_marks(&unpack(&task.inputs.pillar)),
         options: from_json(&task.inputs.options.clone().into(), false),

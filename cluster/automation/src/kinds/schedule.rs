@@ -273,7 +273,7 @@ pub(crate) async fn plan_run(
             None
         }
         Request::Runner(call) => {
-            let source = CallSource::new(definition.subject(), &definition.grant);
+            let source = CallSource::of_automation(definition.subject(), &definition.grant);
             Some(reaction::plan_runner(context, call.clone(), source).await?)
         }
         Request::Job(request) => {

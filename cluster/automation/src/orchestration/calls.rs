@@ -273,6 +273,7 @@ impl CallInRound<'_> {
             let function = format!("{:.128}", call.function);
             let source = CallSource {
                 revisions: Some(self.revisions),
+                by_automation: workflow.starter.cause().is_some(),
                 ..CallSource::new(workflow.to_string(), grant)
             };
             let mut action = match context.runners.check_available(&call) {

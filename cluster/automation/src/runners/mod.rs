@@ -139,6 +139,8 @@ pub(crate) struct CallSource<'a> {
     pub(crate) pinned_key: Option<(MinionId, Fingerprint)>,
     /// The party for which an orchestration waits for the edits in watched directories.
     pub(crate) waiter: EditsWaiter,
+    /// Whether a rule or a schedule makes the call, itself or through its orchestration.
+    pub(crate) by_automation: bool,
 }
 
 /// The inputs of one read of the tables.
@@ -163,7 +165,19 @@ struct ReadAccess {
 impl<'a> CallSource<'a> {
     /// Creates a source that pins neither revisions nor a key.
     pub(crate) fn new(name: String, grant: &'a Grant) -> Self {
-        Self { name, grant, revisions: None, pinned_key: None, waiter: EditsWaiter::Automatic }
+        Self {
+            name,
+            grant,
+            revisions: None,
+            pinned_key: None,
+            waiter: EditsWaiter::Automatic,
+            by_automation: false,
+        }
+    }
+
+    /// Works like [`Self::new`] for a rule or a schedule.
+    pub(crate) fn of_automation(name: String, grant: &'a Grant) -> Self {
+        Self { by_automation: true, ..Self::new(name, grant) }
     }
 }
 

@@ -137,6 +137,7 @@ impl OrchestrateCall {
             exclude: self.exclude.clone(),
             test: self.test,
             by_operator,
+            by_automation: !by_operator,
             ..CompileRequest::new(self.source.clone(), revisions, grant.clone())
         }
     }

@@ -14,7 +14,7 @@ use crate::worker::{MasterAccess, MasterResponse, TreeVersion, WorkerRequest};
 use saltern_api_types::ApiErrorCode;
 use saltern_model::access::Grant;
 use saltern_sls::data::fnmatch;
-use saltern_sls::pillar::RUNNER_FUNCTIONS;
+use saltern_sls::pillar::{HOST_FUNCTIONS, RUNNER_FUNCTIONS};
 use saltern_sls::{Minion, Tree};
 use saltern_wire::files::{Environment, SaltUrl, TreeKind};
 use saltern_wire::id::MASTER_ID;
@@ -26,6 +26,11 @@ use std::sync::{Arc, OnceLock};
 /// The directory in which Salt's documentation keeps reaction files. It is the root of the reactor
 /// tree.
 const REACTOR_DIR: &str = "/srv/reactor/";
+
+/// The reason why a template gets no access to the host although `pillar_host_access` is set.
+const HOST_WITHHELD: &str = "the caller is not allowed to use commands, files, Python or \
+                             salt_options of a master in a template; ask an admin for the target \
+                             saltern_master";
 
 /// The place of a reaction file, or of those that a glob matches.
 pub(super) struct FileReference {
@@ -53,6 +58,8 @@ pub(crate) struct ReactionHost {
     passing_failure: OnceLock<String>,
     /// The grains, pillar and options of an orchestration, for the Python functions that it calls.
     pub template_data: Option<Minion>,
+    /// Whether the templates get nothing of what `pillar_host_access` allows.
+    pub withholds_host: bool,
 }
 
 impl FileReference {
@@ -122,7 +129,14 @@ impl ReactionHost {
             let opened = opened.collect::<Result<Vec<_>, _>>()?;
             snapshots.insert(version.name(), (version.environment.clone(), opened));
         }
-        Ok(Self { master, grant, snapshots, passing_failure: OnceLock::new(), template_data: None })
+        Ok(Self {
+            master,
+            grant,
+            snapshots,
+            passing_failure: OnceLock::new(),
+            template_data: None,
+            withholds_host: false,
+        })
     }
 
     /// Opens every environment of the state tree at `revisions`, under its own name. Fails if this
@@ -143,6 +157,7 @@ impl ReactionHost {
             snapshots,
             passing_failure: OnceLock::new(),
             template_data: None,
+            withholds_host: false,
         })
     }
 
@@ -192,6 +207,10 @@ impl ReactionHost {
         &self,
         request: WorkerRequest,
     ) -> Result<MasterResponse, String> {
+        if self.withholds_host {
+            return answer_without_host(&request);
+        }
+
         let host = host_of_master(&self.master, self.grant.clone())?;
         host.python.template_data.lock().clone_from(&self.template_data);
         let response = host.handle(request);
@@ -230,6 +249,18 @@ pub(super) fn host_of_master(
         host.python.grant.get_or_init(|| grant);
     }
     Ok(host)
+}
+
+/// Answers a `request` for a command or for Python code of a template that may use neither. Even
+/// the question whether a function exists must not start Python.
+fn answer_without_host(request: &WorkerRequest) -> Result<MasterResponse, String> {
+    let WorkerRequest::Has(function) = request else { return Err(HOST_WITHHELD.into()) };
+
+    let function = function.as_str();
+    if HOST_FUNCTIONS.contains(&function) || saltern_sls::databases::is_function(function) {
+        return Ok(MasterResponse::Value(true.into()));
+    }
+    Ok(MasterResponse::Value(format!("is not built in, and {HOST_WITHHELD}").into()))
 }
 
 /// Returns whether `line` names a runner or wheel function, such as `wheel.key.accept`.
@@ -271,6 +302,10 @@ impl MasterAccess for ReactionHost {
                     paths.extend(listed.map_err(|error| error.to_string())?);
                 }
                 paths.into_iter().collect()
+            }
+            (WorkerRequest::MasterOption(name), Some(_)) if self.withholds_host => {
+                let public = self.master.option_for(&name, /* has_host_access */ false);
+                public.map_err(|_| HOST_WITHHELD.to_owned())?
             }
             (WorkerRequest::MasterOption(name), Some(_)) => self.master.option(&name)?,
             (WorkerRequest::Now, _) => io.clock.wall_unix_micros().into(),

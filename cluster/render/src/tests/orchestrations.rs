@@ -3,6 +3,7 @@
 use super::Fixture;
 use super::reactions::EchoRunners;
 use crate::orchestrations::{Answer, CompileRequest, Compiled, Rendered, Source};
+use saltern_config::pillar::PillarConfig;
 use saltern_model::access::{Grant, Role};
 use saltern_sls::compile::Low;
 use saltern_sls::data::to_json;
@@ -152,6 +153,54 @@ async fn the_masters_pillar_needs_a_permission_of_its_own() {
             let text = format!("{result:?}");
             assert_eq!(text.contains("hunter2"), sees_it, "{:?}: {text}", request.grant);
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_trusted_starters_and_automations_reach_the_host_of_the_master() {
+    let mut config = PillarConfig { host_access: true, ..PillarConfig::default() };
+    config.bridge.options.insert("db_password".into(), "hunter2".into());
+    let fixture = Fixture::with_config(config).await;
+    let limited = Grant { targets: vec!["*".into()], ..Grant::from_role(Role::Operator) };
+    let trusted = Grant { targets: vec![MASTER_ID.into()], ..limited.clone() };
+
+    let of_host = "{{ salt['file.directory_exists']('/') }}";
+    for template in [of_host, "{{ salt['config.get']('db_password') }}"] {
+        let source = printing(template);
+        let files = [("o.sls", source.as_str()), ("a.map", source.as_str())];
+        let request = fixture.orchestration_of(&files).await;
+
+        for (grant, by_automation, has_access) in
+            [(&trusted, false, true), (&limited, true, true), (&limited, false, false)]
+        {
+            let request = CompileRequest { grant: grant.clone(), by_automation, ..request.clone() };
+            let map = CompileRequest { source: Source::Map("a.map".into()), ..request.clone() };
+            let reactions = fixture.pillars.reactions();
+            for result in [
+                fixture.compile(request.clone()).await,
+                reactions.show_orchestration(request).await.unwrap(),
+                reactions.show_orchestration(map).await.unwrap(),
+            ] {
+                let text = format!("{template}: {result:?}");
+                assert_eq!(result.is_ok(), has_access, "{text}");
+                assert_eq!(text.contains("for the target saltern_master"), !has_access, "{text}");
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_limited_starter_runs_no_python_on_the_master() {
+    let config = PillarConfig { host_access: true, ..PillarConfig::default() };
+    let fixture = Fixture::with_config(config).await;
+
+    for source in ["#!py\ndef run():\n    return {}\n", "a: {{ salt['shop.total']() }}"] {
+        let request = fixture.orchestration(source).await;
+        let grant = Grant::from_role(Role::Operator);
+
+        let errors = fixture.errors_of(CompileRequest { grant, ..request }).await;
+
+        assert!(errors.contains("for the target saltern_master"), "{errors}");
     }
 }
 
