@@ -24,7 +24,7 @@ use saltern_wire::job::ScheduledRun;
 use saltern_wire::plan::STARTUP_USER;
 use saltern_wire::target::Budget;
 use saltern_wire::trace::TraceParent;
-use saltern_wire::{MinionId, Ordinal, peer, run_report};
+use saltern_wire::{MinionId, Ordinal, Value, peer, run_report};
 
 /// The principal or the automation that asks for a job.
 #[derive(Debug, Clone, Copy)]
@@ -214,7 +214,7 @@ impl<'a> Provenance<'a> {
             // The arguments are the plan's. They gain no trust because an admin rolls it out.
             JobOrigin::Rollout { workflow, rollout, purpose, grant } => Self {
                 permissions: Permissions::granted(workflow.starter.subject(), grant),
-                by_admin: rollout.spec.by_admin,
+                by_admin: rollout.spec.by_admin && !minion_selects_pillar(rollout, purpose),
                 revisions: RevisionSource::of_rollout(tables, rollout, purpose),
                 cause: Some(workflow.cause(&purpose.step_name(rollout.wave))),
                 ..Self::untrusted(workflow.starter.user())
@@ -338,6 +338,20 @@ impl RevisionSource<'_> {
         tables.mark_as_rollback(&mut revisions);
         Self::fixed(Some(revisions))
     }
+}
+
+/// Returns whether the job of `rollout` with this `purpose` is a step of the rollback whose
+/// `saltenv` comes from a minion's report, and selects the environment of the pillar.
+fn minion_selects_pillar(rollout: &Rollout, purpose: JobPurpose) -> bool {
+    let Some(list) = rollout.step_for(purpose).and_then(|step| step.sls.as_ref()) else {
+        return false;
+    };
+
+    let planned = rollout.spec.named(&["saltenv", "pillarenv"]);
+    let text = |name: &str| planned.get(name).and_then(Value::as_str);
+    rollout.spec.revisions.options.contains_key("pillarenv_from_saltenv")
+        && text("pillarenv").is_none()
+        && text("saltenv").unwrap_or("base") != list.saltenv.as_str()
 }
 
 /// Returns the cause of the jobs of the operation on machines `started`.

@@ -10,7 +10,7 @@ use saltern_model::access::Grant;
 use saltern_model::automation::AutomationId;
 use saltern_model::automation::runner::StartedRunner;
 use saltern_model::automation::workflow::{Starter, Workflow, WorkflowKind};
-use saltern_model::rollout::record::RolloutExcerpt;
+use saltern_model::rollout::record::{RollbackStep, RolloutExcerpt, SlsList};
 use saltern_model::rollout::view::JobPurpose;
 use saltern_model::rollout::{Rollout, RolloutRequest, RolloutSpec};
 use saltern_store::command::AccessCommand;
@@ -278,6 +278,48 @@ async fn each_origin_gets_the_trust_revisions_and_cause_of_its_row() {
         assert_eq!(job.peer.is_some(), matches!(origin, JobOrigin::Peer(_)), "{origin:?}");
         let is_record = matches!(origin, JobOrigin::MinionSchedule { .. });
         assert_eq!(job.scheduled.is_some(), is_record, "{origin:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_is_not_an_admins_if_a_minion_has_chosen_its_pillar_environment() {
+    let grant = Grant::admin();
+    let scene = Scene::new(grant.clone());
+
+    for (follows_saltenv, planned, saltenv, by_admin) in [
+        (true, None, "dev", false),
+        (true, Some(("saltenv", "prod")), "dev", false),
+        (true, Some(("saltenv", "dev")), "dev", true),
+        (true, Some(("pillarenv", "prod")), "dev", true),
+        (true, None, "base", true),
+        (false, None, "dev", true),
+    ] {
+        let mut rollout = scene.rollouts[0].clone();
+        if follows_saltenv {
+            rollout.spec.revisions.options.insert("pillarenv_from_saltenv".into(), true.into());
+        }
+        if let Some((name, value)) = planned {
+            rollout.spec.keywords.insert(name.into(), value.into());
+        }
+        let list =
+            SlsList { saltenv: Environment::new(saltenv).unwrap(), mods: vec!["app".into()] };
+        rollout.spec.back_to = vec![RollbackStep {
+            files: Default::default(),
+            pillar: Default::default(),
+            chosen: None,
+            sls: Some(list),
+            minions: scene.ordinals.clone(),
+        }];
+
+        let origin = JobOrigin::Rollout {
+            workflow: &scene.rollout_row,
+            rollout: &rollout,
+            purpose: JobPurpose::Rollback,
+            grant: &grant,
+        };
+        let job = scene.state_run(origin).await;
+
+        assert_eq!(job.by_admin, by_admin, "{follows_saltenv}, {planned:?}, {saltenv}");
     }
 }
 
