@@ -165,7 +165,7 @@ fn saltenv_of(spec: &RolloutSpec) -> Result<Option<Environment>, ApiError> {
 
 /// Returns `environment` with the commit of its revision `name`.
 ///
-/// Fails if there is no such revision, or if it is the plan's.
+/// Fails if there is no such revision, if it is the plan's, or if it has only been staged.
 fn select_revision(
     tables: &Tables,
     spec: &RolloutSpec,
@@ -184,6 +184,13 @@ fn select_revision(
         let message = format!(
             "the revision {name} has the same files as the plan, so going back to it would change \
              no states; choose an earlier one from `saltern files log`, or leave out --back-to"
+        );
+        return Err(ApiError::new(ApiErrorCode::Invalid, message));
+    }
+    if !usable.iter().any(|revision| revision.commit == commit && !revision.is_staged) {
+        let message = format!(
+            "the revision {name} is staged and has never been current, so a rollback cannot go \
+             back to it; choose an earlier one from `saltern files log`, or leave out --back-to"
         );
         return Err(ApiError::new(ApiErrorCode::Invalid, message));
     }

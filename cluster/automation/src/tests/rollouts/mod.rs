@@ -1119,6 +1119,16 @@ async fn a_revision_that_has_failed_is_promoted_only_after_passing_on_the_same_m
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_rollback_cannot_go_back_to_a_staged_revision() {
+    let fleet = Fleet::new().await;
+    stage_and_plan(&fleet).await;
+
+    let refusal = fleet.refusal(admin("ann"), json!({ "back_to": commit(3).to_string() })).await;
+
+    assert_has(&refusal, "is staged and has never been current");
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_staged_revision_of_a_frozen_environment_is_neither_planned_nor_rolled_out() {
     let fleet = Fleet::new().await;
     let earlier = stage_and_plan(&fleet).await;

@@ -437,7 +437,7 @@ async fn an_automation_neither_applies_nor_promotes_a_staged_revision() {
     fleet.world.push(&hourly("rollout.run", json!({ "back_to": commit(3).to_string() })));
     fleet.pass(2).await;
     fleet.return_plan(1..=8, planned(Value::Null)).await;
-    assert_has(&fleet.last_occurrence(), "schedule shop cannot apply a staged revision");
+    assert_has(&fleet.last_occurrence(), "is staged and has never been current");
 
     fleet.world.push(&states());
     pass(3600).await;
