@@ -97,14 +97,35 @@ fn started_id(applied: Applied) -> Result<JobId, ApiError> {
     Ok(id)
 }
 
-/// Computes the rollout of a plan that `actor` has reviewed.
+/// Computes the rollout of a plan that `actor` has reviewed. The caller checks the permissions for
+/// the result.
+///
+/// Fails as [`draft`] does, but with `Forbidden` if `actor` may not read all minions of the plan.
 async fn draft_for_operator(
     context: &Context,
     actor: &Actor,
     request: RolloutRequest,
 ) -> Result<Draft, ApiError> {
     let starter = Starter::Operator(actor.clone());
-    draft(context, &starter, &context.jobs.grant_of(actor), request, &BTreeSet::new()).await
+    let grant = context.jobs.grant_of(actor);
+    let plan = request.plan.jid;
+    let tables = context.tables();
+    let planned = tables.job(&plan)?.map(|record| tables.sorted_names(&record.expected));
+
+    let drafted = draft(context, &starter, &grant, request, &BTreeSet::new()).await;
+
+    // An error can name the plan's minions, states and files. A draft goes on to the state machine,
+    // which refuses and audits it.
+    let scope = grant.read_scope();
+    if drafted.is_err() && !planned.unwrap_or_default().iter().all(|id| scope.contains(id)) {
+        let message = format!(
+            "{} is not allowed to read all minions of plan {plan}; make a plan for fewer minions, \
+             or ask an admin for wider targets",
+            actor.name
+        );
+        return Err(ApiError::new(ApiErrorCode::Forbidden, message));
+    }
+    drafted
 }
 
 /// Computes the rollout that `request` asks for. The `excluded` minions join no wave, and their

@@ -930,6 +930,16 @@ async fn a_rollout_needs_the_permissions_for_all_its_work_and_ends_with_its_toke
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_token_learns_nothing_from_the_errors_of_a_plan_for_other_minions() {
+    let fleet = Fleet::new().await;
+    let actor = fleet.token(json!({ "functions": ["*"], "targets": ["web-1"] }));
+    let options = json!({ "back_to": commit(2).to_string() });
+
+    assert_has(&fleet.refusal(admin("ann"), options.clone()).await, "the same files as the plan");
+    assert_has(&fleet.refusal(actor, options).await, "ci is not allowed to read all minions");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_plan_whose_pillar_can_run_commands_is_refused_before_it_freezes_a_minion() {
     let fleet = Fleet::new().await;
     let functions = ["state.apply_plan", "state.check"];
