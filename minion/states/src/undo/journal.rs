@@ -52,6 +52,10 @@ pub(super) struct ChangedPath {
     pub backup: Backup,
     /// What the run has left there, or `None` if it was killed before it could record that.
     pub after: Option<Snapshot>,
+    /// Whether a state may have copied another file of the host to it.
+    pub is_copy: bool,
+    /// Whether a program or a person has written to it during the run, after one of its states.
+    pub has_foreign_content: bool,
 }
 
 /// A call that reverses a change.
@@ -138,7 +142,16 @@ impl Journal {
             Record::State(info) => self.states.push(ChangedState { info, ..Default::default() }),
             Record::Before { state, path, snapshot, backup } => {
                 self.edit_state(state, |state| state.step_count += 1);
-                let new = ChangedPath { position, state, before: snapshot, backup, after: None };
+                let is_copy = self.copies_host_files(state);
+                let new = ChangedPath {
+                    position,
+                    state,
+                    before: snapshot,
+                    backup,
+                    after: None,
+                    is_copy,
+                    has_foreign_content: false,
+                };
                 let known = self.paths.entry(path).or_insert_with(|| new.clone());
 
                 // The first record counts, but it may have needed only the attributes.
@@ -147,11 +160,14 @@ impl Journal {
                     known.before.kind = new.before.kind;
                     known.backup = new.backup;
                 }
+                known.is_copy |= is_copy;
                 known.after = None;
             }
             Record::Again { state, path } => {
                 self.edit_state(state, |state| state.step_count += 1);
+                let is_copy = self.copies_host_files(state);
                 let Some(known) = self.paths.get_mut(&path) else { return };
+                known.is_copy |= is_copy;
                 known.after = None;
 
                 // The reverse diff would show what this state has hidden.
@@ -165,7 +181,12 @@ impl Journal {
                 known.after = None;
             }
             Record::After { path, snapshot } => {
-                self.paths.entry(path).and_modify(|known| known.after = Some(snapshot));
+                let Some(known) = self.paths.get_mut(&path) else { return };
+
+                // A state announces its change, which clears the earlier snapshot.
+                known.has_foreign_content |= snapshot.content().is_some()
+                    && known.after.as_ref().is_some_and(|earlier| earlier.kind != snapshot.kind);
+                known.after = Some(snapshot);
             }
             Record::Call { state, reversal } => {
                 self.edit_state(state, |state| state.step_count += 1);
@@ -188,6 +209,10 @@ impl Journal {
             }
             Record::Undone { by } => self.undone_by = Some(by),
         }
+    }
+
+    fn copies_host_files(&self, state: usize) -> bool {
+        self.states.get(state).is_some_and(|state| state.info.copies_host_files)
     }
 
     fn edit_state(&mut self, state: usize, edit: impl FnOnce(&mut ChangedState)) {

@@ -103,6 +103,9 @@ pub(crate) struct StateInfo {
     pub stamp: Option<u64>,
     /// Whether the state asks that its changes are not shown.
     pub is_hidden: bool,
+    /// Whether the state may write content that it has taken from another file of the host.
+    #[serde(default)]
+    pub copies_host_files: bool,
 }
 
 /// The copy of what was at a path.

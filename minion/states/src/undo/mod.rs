@@ -7,6 +7,7 @@
 //!                    /replaced/        the files that an automatic undo has overwritten
 //!                    /report           the account of an automatic undo
 //!                    /undoes           the run that an operator's undo has reversed
+//!                /kept/JID/            the files that an undo may have left no other copy of
 //!                /unconfirmed          the guarded run that has no verdict yet
 //!                /baseline/            the network and the essential files before that run
 //!                /holds                the SLS that automatic runs must not simply apply again

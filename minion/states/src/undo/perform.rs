@@ -4,6 +4,10 @@
 //! nothing through a link that has taken the place of a directory, and replaces a file only after
 //! it has been copied. An automatic undo makes that copy here. An operator's undo is a run, and its
 //! own journal has the copy.
+//!
+//! Those copies expire. If the content may exist nowhere else, either kind of undo copies it to
+//! [`KEPT_DIR`] and names that copy. It does not refuse the step, which may be the one that brings
+//! the host back.
 
 use super::journal::{ChangedPath, Journal, RecordedCall};
 use super::log::{Backup, Record};
@@ -11,7 +15,7 @@ use super::retention::size_of_tree;
 use super::snapshot::{COPY_BYTES_MAX, Kind, Snapshot};
 use super::steps::{Action, Step};
 use super::writer::{TOO_LARGE, Writer, has_secret};
-use super::{StepOutcome, create_private_dir, run_dir};
+use super::{DIR, StepOutcome, create_private_dir, run_dir};
 use crate::secrets::KnownSecrets;
 use rustix::fs::{OFlags, syncfs};
 use saltern_modules::paths::{LastLink, ResolvedPath};
@@ -29,6 +33,10 @@ use std::time::Duration;
 /// The directory, in that of a run, for the files that its automatic undo has replaced.
 const REPLACED_DIR: &str = "replaced";
 
+/// The directory, beside those of the runs, for content that may have no other copy. Only an
+/// operator deletes from it.
+const KEPT_DIR: &str = "kept";
+
 /// The time after which an automatic undo gives up on one call. A command that waits for the lost
 /// network must not keep the next step from bringing it back. systemd waits 90 s for a service.
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
@@ -39,7 +47,11 @@ pub(crate) struct AutomaticUndo<'a> {
     jid: JobId,
     secrets: KnownSecrets,
     replaced_dir: PathBuf,
-    replaced_bytes: u64,
+    kept_dir: PathBuf,
+    /// The size of the copies in both directories.
+    copied_bytes: u64,
+    /// Whether the undo [leaves former content unrestored](loses_content).
+    loses_content: bool,
     /// Whether a step has failed, so that an operator may need the whole journal.
     pub has_failed: bool,
 }
@@ -51,15 +63,27 @@ pub(crate) struct OperatorUndo {
     pub steps: Vec<Step>,
     /// The later runs that are still in effect, newest first.
     newer: Vec<(JobId, Journal)>,
+    kept_dir: PathBuf,
+    /// Whether the undo [leaves former content unrestored](loses_content).
+    loses_content: bool,
 }
 
 impl<'a> AutomaticUndo<'a> {
     /// Prepares to undo changes of the run `jid`.
     pub(crate) fn new(host: &'a HostMut, data_dir: &Path, jid: JobId) -> Self {
         let replaced_dir = run_dir(data_dir, jid).join(REPLACED_DIR);
-        let replaced_bytes = size_of_tree(&replaced_dir);
-        let secrets = KnownSecrets::load(data_dir);
-        Self { host, jid, secrets, replaced_dir, replaced_bytes, has_failed: false }
+        let kept_dir = kept_dir(data_dir, jid);
+        let copied_bytes = size_of_tree(&replaced_dir) + size_of_tree(&kept_dir);
+        Self {
+            host,
+            jid,
+            secrets: KnownSecrets::load(data_dir),
+            replaced_dir,
+            kept_dir,
+            copied_bytes,
+            loses_content: false,
+            has_failed: false,
+        }
     }
 
     /// Performs all steps of `journal`, whichever of them fail. Notes each call in `writer`, so
@@ -69,10 +93,15 @@ impl<'a> AutomaticUndo<'a> {
         journal: &Journal,
         mut writer: Option<&mut Writer>,
     ) -> Vec<StepOutcome> {
+        let steps = journal.steps();
+        self.loses_content = loses_content(journal, &steps, |_| false);
+
         let mut outcomes = Vec::new();
-        for step in journal.steps() {
+        for step in steps {
             let result = match &step.action {
-                Action::Restore(path) => self.restore(journal, path),
+                Action::Restore(path) => self
+                    .restore(journal, path)
+                    .map_err(|reason| keep_former_content(&self.kept_dir, journal, path, reason)),
                 Action::Call(position) => self.call(journal, &journal.calls[position]),
                 Action::Skip { reason, .. } => Err(reason.clone()),
             };
@@ -94,41 +123,33 @@ impl<'a> AutomaticUndo<'a> {
     /// Restores `path`, even if it has changed since the run.
     pub(super) fn restore(&mut self, journal: &Journal, path: &Path) -> StepOutcome {
         let known = &journal.paths[path];
-        let mut summary = summary_of_path(known, path);
-        let Some(current) = pending_change(self.host, known, path)? else { return Ok(summary) };
+        let summary = summary_of_path(known, path);
+        let with_copy =
+            |copy: &Path| format!("{summary} (its last content is in {})", copy.display());
+        let Some(current) = pending_change(self.host, known, path)? else {
+            // The step may have been made before a crash.
+            let copy = path_of_copy(&self.kept_dir, path);
+            return Ok(if copy.is_file() { with_copy(&copy) } else { summary.clone() });
+        };
 
+        let mut outcome = summary.clone();
         if let Some(content) = current.content().filter(|_| current.kind != known.before.kind) {
-            if self.replaced_bytes + content.bytes > COPY_BYTES_MAX {
+            if self.copied_bytes + content.bytes > COPY_BYTES_MAX {
                 return Err(TOO_LARGE.into());
             }
 
-            // A secret that the run itself has written is still on the masters.
+            // A secret that the run has written from its pillar is still on the masters.
             let bytes = self.host.read(path).map_err(reason_of)?.unwrap_or_default();
-            let is_from_run = known.after.as_ref().is_some_and(|after| after.kind == current.kind);
-            if !is_from_run || !has_secret(&self.secrets, &bytes) {
-                let copy = self.keep(path, &bytes).map_err(|error| {
-                    format!("its present content could not be copied ({error})")
-                })?;
-                if !is_from_run {
-                    summary += &format!(" (its last content is in {})", copy.display());
-                }
+            if may_be_last_copy(known, &current, self.loses_content) {
+                outcome = with_copy(&save_copy(&self.kept_dir, path, &bytes).map_err(not_copied)?);
+                self.copied_bytes += content.bytes;
+            } else if !has_secret(&self.secrets, &bytes) {
+                save_copy(&self.replaced_dir, path, &bytes).map_err(not_copied)?;
+                self.copied_bytes += content.bytes;
             }
         }
 
-        write_back(self.host, journal, path, &current).map(|()| summary)
-    }
-
-    /// Saves `content`, which is about to be replaced at `path`. Returns the path of the copy.
-    fn keep(&mut self, path: &Path, content: &[u8]) -> std::io::Result<PathBuf> {
-        let mut copy = self.replaced_dir.join(path.strip_prefix("/").unwrap_or(path));
-        while copy.exists() {
-            copy.as_mut_os_string().push("~");
-        }
-
-        create_private_dir(copy.parent().unwrap_or(&self.replaced_dir))?;
-        SystemDisk.replace(&copy, content)?;
-        self.replaced_bytes += content.len() as u64;
-        Ok(copy)
+        write_back(self.host, journal, path, &current).map(|()| outcome)
     }
 
     /// Makes `call` within [`CALL_TIMEOUT`], unless that was done before a crash.
@@ -168,7 +189,16 @@ impl OperatorUndo {
         newer.retain(|(other, run)| {
             run.undone_by.is_none() && !undos.contains(other) && journal.undone_by != Some(*other)
         });
-        let mut undo = Self { jid, steps: journal.steps(), journal, newer };
+        let mut undo = Self {
+            jid,
+            steps: journal.steps(),
+            journal,
+            newer,
+            kept_dir: kept_dir(data_dir, jid),
+            loses_content: false,
+        };
+        undo.loses_content =
+            loses_content(&undo.journal, &undo.steps, |path| undo.check_path(host, path).is_err());
 
         // A second attempt reloads again if it restores a file that the first one has refused.
         let restores_a_file = undo.steps.iter().any(|step| {
@@ -185,13 +215,14 @@ impl OperatorUndo {
     pub(crate) fn perform(&self, host: &HostMut, step: &Step, by: Option<JobId>) -> StateResult {
         let comment =
             |reason: &str| format!("Not undone: {}", not_undone(&self.journal, step, reason));
+        let mut warnings = Vec::new();
         let result = match &step.action {
-            Action::Restore(path) => self.restore(host, path, by.is_none()),
+            Action::Restore(path) => self.restore(host, path, by.is_none(), &mut warnings),
             Action::Call(position) => self.call(host, *position, by),
             Action::Skip { reason, .. } => return StateResult::unchanged(comment(reason)),
         };
 
-        match result {
+        let report = match result {
             Ok(None) => StateResult::unchanged("This change is already undone"),
             Ok(Some((summary, changes))) if by.is_some() => {
                 StateResult::new(format!("The undo has {summary}"), changes)
@@ -201,7 +232,8 @@ impl OperatorUndo {
                 ..StateResult::new(format!("The undo would have {summary}"), changes)
             },
             Err(reason) => StateResult::failure(comment(&reason)),
-        }
+        };
+        StateResult { warnings, ..report }
     }
 
     /// Returns whether the results of `step` must not show content.
@@ -222,19 +254,39 @@ impl OperatorUndo {
     }
 
     /// Restores `path` unless this is a dry run. Returns the summary and the changes, or `None` if
-    /// there is nothing to do.
+    /// there is nothing to do. Names a copy that it keeps in `warnings`.
     fn restore(
         &self,
         host: &HostMut,
         path: &Path,
         test: bool,
+        warnings: &mut Vec<String>,
     ) -> Result<Option<(String, Map)>, String> {
         let Some(current) = self.check_path(host, path)? else { return Ok(None) };
         let changes = self.changes_of(host, path, &current)?;
-        if !test {
-            write_back(host, &self.journal, path, &current)?;
+        let known = &self.journal.paths[path];
+
+        if may_be_last_copy(known, &current, self.loses_content) {
+            let copy = if test {
+                path_of_copy(&self.kept_dir, path)
+            } else {
+                let bytes = host.read(path).map_err(reason_of)?.unwrap_or_default();
+                save_copy(&self.kept_dir, path, &bytes).map_err(not_copied)?
+            };
+            warnings.push(format!(
+                "The content of {} may exist nowhere else, so the undo keeps it in {}; delete that \
+                 copy if you do not need it",
+                path.display(),
+                copy.display()
+            ));
         }
-        Ok(Some((summary_of_path(&self.journal.paths[path], path), changes)))
+
+        if !test {
+            write_back(host, &self.journal, path, &current).map_err(|reason| {
+                keep_former_content(&self.kept_dir, &self.journal, path, reason)
+            })?;
+        }
+        Ok(Some((summary_of_path(known, path), changes)))
     }
 
     /// Returns what is now at `path`, or `None` if it is as before the run. Fails with the reason
@@ -385,6 +437,71 @@ pub(super) fn pending_change(
     Ok(Some(current))
 }
 
+/// Returns whether the run of `journal` has taken content from a path, and its `steps` do not put
+/// it back there. Any file that the run has written may then be the last copy of that content.
+fn loses_content(journal: &Journal, steps: &[Step], is_refused: impl Fn(&Path) -> bool) -> bool {
+    let has_moved_foreign_content = journal.paths.values().any(|known| {
+        known.has_foreign_content && known.after.as_ref().and_then(Snapshot::content).is_none()
+    });
+
+    has_moved_foreign_content
+        || steps.iter().any(|step| match &step.action {
+            Action::Restore(path) => {
+                let known = &journal.paths[path];
+                known.before.content().is_some()
+                    && (is_refused(path) || former_content(journal, known).is_err())
+            }
+            Action::Skip { path, .. } => path.is_some(),
+            Action::Call(_) => false,
+        })
+}
+
+/// Returns whether restoring `known`, which is now `current`, replaces content that may exist
+/// nowhere else. `is_lossy` is the result of [`loses_content`].
+fn may_be_last_copy(known: &ChangedPath, current: &Snapshot, is_lossy: bool) -> bool {
+    let is_replaced = current.kind != known.before.kind
+        && current.content().is_some_and(|content| content.bytes > 0);
+    let is_from_states = !known.has_foreign_content
+        && known.after.as_ref().is_some_and(|after| after.kind == current.kind);
+    is_replaced && (is_lossy || known.is_copy || !is_from_states)
+}
+
+/// Copies the former content of `path` to `dir`, after its restore has failed for `reason`. An
+/// earlier step may have removed the file to which the run had moved it. Returns `reason`, with the
+/// place of the copy if there is one.
+fn keep_former_content(dir: &Path, journal: &Journal, path: &Path, reason: String) -> String {
+    let known = &journal.paths[path];
+    let content = known.before.content().and_then(|_| former_content(journal, known).ok());
+    match content.and_then(|content| save_copy(dir, path, &content).ok()) {
+        Some(copy) => format!("{reason} (its former content is in {})", copy.display()),
+        None => reason,
+    }
+}
+
+/// Saves `content`, which belongs to `path`, below `dir`. Returns the path of the copy.
+fn save_copy(dir: &Path, path: &Path, content: &[u8]) -> std::io::Result<PathBuf> {
+    let mut copy = path_of_copy(dir, path);
+    while copy.exists() {
+        if std::fs::read(&copy).is_ok_and(|saved| saved == content) {
+            return Ok(copy);
+        }
+        copy.as_mut_os_string().push("~");
+    }
+
+    create_private_dir(copy.parent().unwrap_or(dir))?;
+    SystemDisk.replace(&copy, content)?;
+    Ok(copy)
+}
+
+/// Returns the place of the first copy of `path` below `dir`.
+fn path_of_copy(dir: &Path, path: &Path) -> PathBuf {
+    dir.join(path.strip_prefix("/").unwrap_or(path))
+}
+
+fn kept_dir(data_dir: &Path, jid: JobId) -> PathBuf {
+    data_dir.join(DIR).join(KEPT_DIR).join(jid.to_string())
+}
+
 /// Syncs the file system of `/etc`. Programs such as `cp` and `systemctl` do not sync what they
 /// write, so call this before recording that their work is done.
 pub(crate) fn sync_configuration(host: &Host) {
@@ -522,6 +639,10 @@ fn summary_of_call(journal: &Journal, call: &RecordedCall) -> String {
 /// Names the change of `step`, which stays because of `reason`.
 fn not_undone(journal: &Journal, step: &Step, reason: &str) -> String {
     format!("{}, because {reason}", journal.subject_of(step))
+}
+
+fn not_copied(error: std::io::Error) -> String {
+    format!("its present content could not be copied ({error})")
 }
 
 fn reason_of(error: FunctionError) -> String {

@@ -246,6 +246,17 @@ impl Writer {
         }
     }
 
+    /// Adds what others have done to this `extent` of `path` since a state has left it. Call this
+    /// before the next state changes it, which would otherwise count as the author.
+    pub(crate) fn add_foreign_changes(&mut self, host: &Host, path: &Path, extent: Extent) {
+        let concerned = self.journal.paths.range(path.to_path_buf()..).take_while(|(other, _)| {
+            other.as_path() == path || (extent == Extent::Tree && other.starts_with(path))
+        });
+        let left = concerned.filter(|(_, known)| known.after.is_some());
+        let paths = Vec::from_iter(left.map(|(other, _)| other.clone()));
+        self.add_results(host, Some(paths));
+    }
+
     /// Ends the journal of a run, and erases the copies and calls that hold one of `secrets`.
     /// Deletes the journal if the run has changed nothing.
     pub(crate) fn close(mut self, secrets: &Secrets) -> io::Result<()> {

@@ -116,6 +116,56 @@ impl RoundTrip {
     }
 }
 
+/// A directory in which a test makes one call after another. `@` stands for it in all texts.
+struct Site {
+    dir: tempfile::TempDir,
+    case: ComparisonCase,
+}
+
+impl Site {
+    /// Runs the script `prepare` in a new directory, and gives it `sls` under the name `a`.
+    fn new(prepare: &str, sls: &str) -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        let sls = sls.replace('@', &dir.path().to_string_lossy());
+        let case = ComparisonCase::new(json!({"files": {"a.sls": sls}}), dir.path());
+        let site = Self { dir, case };
+        assert!(site.succeeds(prepare));
+        site
+    }
+
+    /// Returns whether the shell `script` succeeds in the directory.
+    fn succeeds(&self, script: &str) -> bool {
+        let status = Command::new("sh").args(["-ec", script]).current_dir(&self.dir).status();
+        status.expect("started").success()
+    }
+
+    /// Calls `function` with `argument` and `keywords`, and returns its results as JSON text.
+    fn call(&self, function: &str, argument: &str, keywords: &Value) -> String {
+        let call = Invocation {
+            function: function.into(),
+            arguments: vec![argument.into()],
+            keywords: keywords.as_object().cloned().unwrap_or_default(),
+        };
+        self.case.engine().call(&call).expect("a result").value.to_string()
+    }
+
+    fn apply(&self) -> String {
+        self.call("state.apply", "a", &Value::Null)
+    }
+
+    fn undo(&self) -> String {
+        self.call(UNDO, "last", &Value::Null)
+    }
+
+    /// Fails unless `results` name a copy of `file` that has `line`, and that does not expire.
+    fn assert_kept(&self, results: &str, file: &str, line: &str) {
+        saltern_states::undo::prune(&self.dir.path().join("data"), u64::MAX);
+
+        let search = format!("grep -qx '{line}' data/undo/kept/*$(pwd -P)/{file}");
+        assert!(self.succeeds(&search) && results.contains("/data/undo/kept/"), "{results}");
+    }
+}
+
 fn state_id(tag: &str) -> &str {
     tag.split("_|-").nth(1).unwrap_or_default()
 }
@@ -186,6 +236,79 @@ fn a_moved_directory_without_a_copy_is_not_overwritten_with_the_former_one() {
 
     assert!(trip.remaining.iter().any(|path| path.ends_with("e/f")), "{:#?}", trip.undone);
     assert!(trip.not_undone().contains(&"one"), "{:#?}", trip.undone);
+}
+
+#[test]
+fn a_file_whose_original_cannot_return_is_kept_and_named() {
+    let prepare = "mkdir old; echo precious > old/f; truncate -s 130M old/large";
+    for keep in ["file.copy", "file.managed"] {
+        let sls = format!(
+            "keep: {{{keep}: [name: @/f, source: @/old/f]}}\n\
+             remove: {{file.absent: [name: @/old]}}\n\
+             fail: {{cmd.run: [name: exit 1]}}"
+        );
+
+        let site = Site::new(prepare, &sls);
+        site.apply();
+        site.assert_kept(&site.undo(), "f", "precious");
+
+        let site = Site::new(prepare, &sls);
+        let results = site.call("state.apply", "a", &json!({"undo_on_failure": true}));
+        site.assert_kept(&results, "f", "precious");
+        assert!(site.succeeds("test ! -e f"), "{results}");
+    }
+}
+
+#[test]
+fn a_backup_is_kept_if_the_restore_of_its_original_is_refused() {
+    let sls = "backup: {file.rename: [name: @/f.orig, source: @/f]}\n\
+               replace: {file.managed: [name: @/f, contents: new]}";
+    let site = Site::new("echo precious > f", sls);
+    site.apply();
+    assert!(site.succeeds("echo edited > f"));
+
+    site.assert_kept(&site.undo(), "f.orig", "precious");
+}
+
+#[test]
+fn a_copy_is_kept_if_a_command_has_removed_its_original() {
+    let sls = "copy: {file.copy: [name: @/g, source: @/f]}\nremove: {cmd.run: [name: rm @/f]}";
+    let site = Site::new("echo precious > f", sls);
+    site.apply();
+
+    site.assert_kept(&site.undo(), "g", "precious");
+}
+
+#[test]
+fn what_a_program_has_written_during_the_run_is_kept_and_named() {
+    for (later_state, file) in [
+        ("test.nop: []", "db"),
+        ("file.append: [name: @/db, text: more]", "db"),
+        ("file.rename: [name: @/moved, source: @/db]", "moved"),
+    ] {
+        let sls = format!(
+            "create: {{file.managed: [name: @/db, contents: head]}}\n\
+             write: {{cmd.run: [name: echo row >> @/db]}}\n\
+             later: {{{later_state}}}"
+        );
+        let site = Site::new("true", &sls);
+        site.apply();
+
+        site.assert_kept(&site.undo(), file, "row");
+    }
+}
+
+#[test]
+fn an_undo_keeps_nothing_for_good_if_all_content_is_from_the_states_or_returns() {
+    let sls = "backup: {file.rename: [name: @/f.orig, source: @/f]}\n\
+               replace: {file.managed: [name: @/f, contents: new]}\n\
+               notify: {cmd.run: [name: echo]}";
+    let site = Site::new("echo old > f", sls);
+    site.apply();
+
+    let results = site.undo();
+
+    assert!(site.succeeds("grep -qx old f; test ! -e data/undo/kept"), "{results}");
 }
 
 #[test]

@@ -23,7 +23,7 @@ use saltern_sls::data::{python_str, to_json};
 use saltern_sls::run::FinishedState;
 use saltern_wire::time::human;
 use saltern_wire::undo::UndoReport;
-use saltern_wire::{JobId, StateResult, fault_point};
+use saltern_wire::{JobId, StateResult, Value, fault_point};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::io;
@@ -138,6 +138,7 @@ impl Engine {
                 is_hidden: state.flag("no_log") == Some(true)
                     || is_off("show_changes")
                     || is_off("show_diff"),
+                copies_host_files: copies_host_files(&state),
             };
             (info, if is_undo { Coverage::Complete } else { coverage_of(&state, is_bridged) })
         };
@@ -552,7 +553,7 @@ impl StateRecording {
         self.run.require_guard(host).map_err(FunctionError::Failed)?;
 
         fault_point!("undo.record.before");
-        match self.run.with_writer(|writer| self.record(writer, intent)) {
+        match self.run.with_writer(|writer| self.record(host, writer, intent)) {
             Ok(()) => {}
             Err(SaveError::Uncopyable(reason)) => return Err(failed(reason)),
             Err(SaveError::Journal(error)) if self.run.is_strict() || self.must_copy => {
@@ -574,8 +575,17 @@ impl StateRecording {
     }
 
     /// Adds the records for `intent` to `writer`, and syncs them.
-    fn record(&self, writer: &mut Writer, intent: Intent<'_>) -> Result<(), SaveError> {
+    fn record(
+        &self,
+        host: &Host,
+        writer: &mut Writer,
+        intent: Intent<'_>,
+    ) -> Result<(), SaveError> {
         let state = self.index_in(writer);
+        for (path, extent) in paths_of(intent) {
+            writer.add_foreign_changes(host, path, extent);
+        }
+
         let (saved, locations, extent) = match intent {
             Intent::Path(path, extent) => (writer.save(state, path, extent), vec![path], extent),
             Intent::Rename { from, to } => {
@@ -649,6 +659,34 @@ fn coverage_of(state: &State, is_bridged: bool) -> Coverage {
         Coverage::Partial("it runs in Python")
     } else {
         coverage(&declared_function(state), &state.arguments())
+    }
+}
+
+/// Returns whether `state` may copy a file of the host. The journal does not follow the original,
+/// as it does in a rename, so the copy may be the last one by the time of an undo.
+fn copies_host_files(state: &State) -> bool {
+    let function = declared_function(state);
+    if function == "file.hardlink" || state.module == "module" {
+        return true;
+    }
+
+    let is_local = |source: &Value| {
+        source.as_str().is_some_and(|url| url.starts_with('/') || url.starts_with("file://"))
+    };
+    let mut sources = ["source", "sources"].into_iter().filter_map(|name| state.chunk.get(name));
+    function != "file.rename"
+        && sources.any(|source| {
+            let source = to_json(source);
+            is_local(&source) || source.as_array().is_some_and(|list| list.iter().any(is_local))
+        })
+}
+
+/// Returns the paths that `intent` changes, each with the extent of its change.
+fn paths_of(intent: Intent<'_>) -> Vec<(&Path, Extent)> {
+    match intent {
+        Intent::Path(location, extent) => vec![(location.path(), extent)],
+        Intent::Rename { from, to } => vec![(from.path(), Extent::Tree), (to.path(), Extent::Tree)],
+        Intent::Apply | Intent::Reversible(_) | Intent::Unknown => Vec::new(),
     }
 }
 
