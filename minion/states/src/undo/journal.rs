@@ -13,6 +13,9 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+/// The reason why a path stays that [`Record::Private`] names.
+pub(super) const IS_PRIVATE: &str = "a state with `undo: false` has changed it";
+
 /// The recorded changes of one run.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Journal {
@@ -20,6 +23,8 @@ pub(crate) struct Journal {
     pub run: RunInfo,
     pub states: Vec<ChangedState>,
     pub(super) paths: BTreeMap<PathBuf, ChangedPath>,
+    /// The paths that states with `undo: false` have changed.
+    pub(super) private: BTreeSet<PathBuf>,
     /// The calls, by the position of their records.
     pub(super) calls: BTreeMap<usize, RecordedCall>,
     pub(super) is_closed: bool,
@@ -208,6 +213,13 @@ impl Journal {
                 self.calls.entry(position).and_modify(|call| call.made_by = Some(by));
             }
             Record::Undone { by } => self.undone_by = Some(by),
+            Record::Private { path } => {
+                if let Some(known) = self.paths.get_mut(&path) {
+                    known.backup = Backup::Missing(IS_PRIVATE.into());
+                    known.after = None;
+                }
+                self.private.insert(path);
+            }
         }
     }
 

@@ -71,6 +71,12 @@ pub(crate) enum Record {
     Called { position: usize, by: JobId },
     /// The undo `by` has ended. An automatic undo has the jid of the run itself.
     Undone { by: JobId },
+    /// A state with `undo: false` is about to change a path. No undo may reverse that change, and
+    /// the journal keeps no content of the path.
+    Private {
+        #[serde(with = "path_bytes")]
+        path: PathBuf,
+    },
 }
 
 impl Encoded for Record {

@@ -44,7 +44,12 @@ impl Journal {
             let original = new_content.and_then(|new_content| {
                 unsaved.iter().find(|other| other.before.content() == Some(new_content))
             });
-            let parents = path.ancestors().filter_map(|parent| self.paths.get(parent));
+
+            // `undo: false` on a directory says nothing about the files of other states in it.
+            let parents = path
+                .ancestors()
+                .filter(|parent| *parent == path.as_path() || !self.private.contains(*parent))
+                .filter_map(|parent| self.paths.get(parent));
             let reason = parents.chain(original.copied()).find_map(ChangedPath::reason_to_stay);
 
             let state = known.state;

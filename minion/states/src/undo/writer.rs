@@ -3,7 +3,7 @@
 //! **Invariants.** Nothing is created on disk before the first copy or [`Writer::sync`]. A copy is
 //! synced before the record that refers to it. A writer that has files holds a lock on them.
 
-use super::journal::Journal;
+use super::journal::{ChangedPath, IS_PRIVATE, Journal};
 use super::log::{self, Backup, CONTENT_FILE, LOG_FILE, Record};
 use super::snapshot::{Attributes, COPY_BYTES_MAX, Content, Kind, SET_ID_BITS, Snapshot};
 use super::{create_private_dir, open_private};
@@ -249,22 +249,36 @@ impl Writer {
     /// Adds what others have done to this `extent` of `path` since a state has left it. Call this
     /// before the next state changes it, which would otherwise count as the author.
     pub(crate) fn add_foreign_changes(&mut self, host: &Host, path: &Path, extent: Extent) {
-        let concerned = self.journal.paths.range(path.to_path_buf()..).take_while(|(other, _)| {
-            other.as_path() == path || (extent == Extent::Tree && other.starts_with(path))
-        });
-        let left = concerned.filter(|(_, known)| known.after.is_some());
-        let paths = Vec::from_iter(left.map(|(other, _)| other.clone()));
+        let paths = self.recorded_paths(path, extent, |known| known.after.is_some());
         self.add_results(host, Some(paths));
     }
 
-    /// Ends the journal of a run, and erases the copies and calls that hold one of `secrets`.
-    /// Deletes the journal if the run has changed nothing.
+    /// Adds that a state with `undo: false` changes this `extent` of `path`.
+    pub(crate) fn add_private(&mut self, path: &Path, extent: Extent) {
+        let mut paths =
+            self.recorded_paths(path, extent, |known| !matches!(known.backup, Backup::Missing(_)));
+
+        // A later state must not copy the content either.
+        if extent != Extent::Attributes
+            && !self.journal.paths.contains_key(path)
+            && !self.journal.private.contains(path)
+            && self.journal.private.len() < PATHS_MAX
+        {
+            paths.push(path.into());
+        }
+        for path in paths {
+            self.add(Record::Private { path });
+        }
+    }
+
+    /// Ends the journal of a run, and erases the copies and calls that hold one of `secrets`, and
+    /// the copies of private paths. Deletes the journal if the run has changed nothing.
     pub(crate) fn close(mut self, secrets: &Secrets) -> io::Result<()> {
         let dir = self.journal.dir.clone();
         if self.journal.changed_states().next().is_none() && self.journal.undone_by.is_none() {
             return if self.has_files() { std::fs::remove_dir_all(dir) } else { Ok(()) };
         }
-        if secrets.is_empty() {
+        if secrets.is_empty() && self.journal.private.is_empty() {
             self.add(Record::Closed);
             return self.sync();
         }
@@ -283,6 +297,19 @@ impl Writer {
         SystemDisk.replace(&dir.join(LOG_FILE), &rewritten)
     }
 
+    /// Returns the recorded paths in this `extent` of `path` for which `is_wanted` holds.
+    fn recorded_paths(
+        &self,
+        path: &Path,
+        extent: Extent,
+        is_wanted: impl Fn(&ChangedPath) -> bool,
+    ) -> Vec<PathBuf> {
+        let concerned = self.journal.paths.range(path.to_path_buf()..).take_while(|(other, _)| {
+            other.as_path() == path || (extent == Extent::Tree && other.starts_with(path))
+        });
+        concerned.filter(|(_, known)| is_wanted(known)).map(|(other, _)| other.clone()).collect()
+    }
+
     /// Returns the record that takes the place of `record` in a closed journal.
     fn without_secrets(&mut self, record: Record, secrets: &Secrets) -> io::Result<Record> {
         if let Record::Call { state, reversal } = &record {
@@ -295,10 +322,11 @@ impl Writer {
 
         if let Record::Before { state, path, snapshot, backup: Backup::At(offset) } = record.clone()
             && let Some(content) = snapshot.content()
-            && !self
-                .journal
-                .read_backup(offset, content)
-                .is_ok_and(|old| !has_secret(secrets, &old))
+            && (self.journal.private.contains(&path)
+                || !self
+                    .journal
+                    .read_backup(offset, content)
+                    .is_ok_and(|old| !has_secret(secrets, &old)))
         {
             let zeros = vec![0; cast::saturating(content.bytes)];
             Files::get(&mut self.files, &self.journal.dir)?.content.write_all_at(&zeros, offset)?;
@@ -325,6 +353,11 @@ impl Writer {
         let snapshot = Snapshot::without_content(entry).map_err(unreadable)?;
         if snapshot.is_complete() || !(needs_content || snapshot.is_privileged()) {
             return Ok(Record::Before { state, path, snapshot, backup: Backup::Needless });
+        }
+
+        if self.journal.private.contains(&path) {
+            let backup = Backup::Missing(IS_PRIVATE.into());
+            return Ok(Record::Before { state, path, snapshot, backup });
         }
 
         // The owner and the content must come from the same file, whatever a user renames.

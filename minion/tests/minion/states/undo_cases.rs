@@ -312,6 +312,35 @@ fn an_undo_keeps_nothing_for_good_if_all_content_is_from_the_states_or_returns()
 }
 
 #[test]
+fn a_file_that_a_state_without_undo_shares_with_another_stays_out_of_the_journal() {
+    let public = "public: {file.append: [name: @/f, text: shared]}";
+    let private = "private: {file.append: [name: @/f, text: hidden, undo: false]}";
+    for [first, second] in [[public, private], [private, public]] {
+        let sls = format!("{first}\n{second}\nnotify: {{cmd.run: [name: echo]}}");
+        let site = Site::new("echo former > f", &sls);
+        site.apply();
+
+        let results = site.undo();
+
+        assert!(results.contains("/f, because a state with `undo: false`"), "{results}");
+        assert!(site.succeeds("grep -qx hidden f"), "{results}");
+        assert!(!site.succeeds("grep -qE 'former|hidden' data/undo/*/content"), "{sls}");
+    }
+}
+
+#[test]
+fn a_directory_without_undo_does_not_protect_the_files_of_other_states() {
+    let sls = "file: {file.managed: [name: @/d/f, contents: new, makedirs: true]}\n\
+               private: {file.directory: [name: @/d, mode: 710, undo: false]}";
+    let site = Site::new("true", sls);
+    site.apply();
+
+    let results = site.undo();
+
+    assert!(site.succeeds("test -d d; test ! -e d/f"), "{results}");
+}
+
+#[test]
 fn variables_of_the_run_leave_nothing_to_undo() {
     let trip = RoundTrip::of_state("environ.setenv: [name: A, value: b]");
 

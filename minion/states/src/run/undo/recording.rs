@@ -99,6 +99,8 @@ pub(in crate::run) struct StateRecording {
     is_applying: Cell<bool>,
     /// Whether the state belongs to an operator's undo, which destroys nothing without a copy.
     must_copy: bool,
+    /// Whether the state has `undo: false`.
+    is_private: bool,
     /// The state's index in the journal, once it has one.
     index: Cell<Option<usize>>,
     paths: RefCell<BTreeSet<PathBuf>>,
@@ -122,6 +124,7 @@ impl Engine {
         let run = self.recording()?;
         let is_undo = self.undoing.borrow().is_some();
         let is_bridged = self.is_bridged(state);
+        let is_private = refuses_undo(state);
 
         let state = Arc::clone(state);
         let secrets = Arc::clone(&self.run_context.secrets);
@@ -149,6 +152,7 @@ impl Engine {
             description: OnceCell::new(),
             is_applying: Cell::new(is_undo || is_bridged),
             must_copy: is_undo,
+            is_private,
             index: Cell::default(),
             paths: RefCell::default(),
             warning: OnceCell::new(),
@@ -543,6 +547,9 @@ impl StateRecording {
             self.run.has_run_programs.store(true, Ordering::Relaxed);
         }
 
+        // Another state may change the same path, and its undo must not reverse this change.
+        let private = if self.is_private { paths_of(intent) } else { Vec::new() };
+
         // A state that is not covered may change the host in any way, even without a word.
         let intent = match (self.description().1, intent) {
             (Coverage::Complete | Coverage::Needless, Intent::Apply)
@@ -553,7 +560,13 @@ impl StateRecording {
         self.run.require_guard(host).map_err(FunctionError::Failed)?;
 
         fault_point!("undo.record.before");
-        match self.run.with_writer(|writer| self.record(host, writer, intent)) {
+        let recorded = self.run.with_writer(|writer| {
+            for (path, extent) in private {
+                writer.add_private(path, extent);
+            }
+            self.record(host, writer, intent)
+        });
+        match recorded {
             Ok(()) => {}
             Err(SaveError::Uncopyable(reason)) => return Err(failed(reason)),
             Err(SaveError::Journal(error)) if self.run.is_strict() || self.must_copy => {
