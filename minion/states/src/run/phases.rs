@@ -111,7 +111,7 @@ impl Engine {
         ending.clear_time_limit();
 
         // A run that may still be undone keeps other runs out during its health checks.
-        drop(self.checkpoint());
+        drop(self.checkpoint(&ending));
         if !self.recording().is_some_and(|recording| recording.may_be_undone()) {
             self.conclude(&ending, result.as_mut().ok());
             remains.lock = None;

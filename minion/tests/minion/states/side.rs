@@ -9,7 +9,8 @@ use saltern_sls::compile::High;
 use saltern_sls::data::{self, ValueKind, YamlStyle, from_json, pairs, to_json};
 use saltern_sls::top::{self, SlsSelection};
 use saltern_sls::{BASE, Error};
-use saltern_states::{Engine, EnvironmentRoots, StateSettings};
+use saltern_states::undo::Prober;
+use saltern_states::{Engine, EnvironmentRoots, RunLocation, StateSettings};
 use saltern_system::clock::SystemClock;
 use saltern_wire::plan::RUN_WARNINGS_KEY;
 use saltern_wire::{Map, MinionId, Value};
@@ -137,6 +138,13 @@ impl ComparisonCase {
 
     pub(super) fn engine(&self) -> Engine {
         Engine::new(self.context.clone(), self.settings.clone(), self.dir.join("data"))
+    }
+
+    /// Returns an engine that can guard its runs with `prober`.
+    pub(super) fn guarded_engine(&self, prober: Arc<dyn Prober>) -> Engine {
+        let location =
+            RunLocation { prober: Some(prober), ..RunLocation::local(self.dir.join("data")) };
+        Engine::at(self.context.clone(), self.settings.clone(), location)
     }
 
     /// Performs the operation that the JSON request names in its `do` field. Returns the result in

@@ -3,6 +3,9 @@
 use super::cases::questions;
 use super::side::{ComparisonCase, list, text};
 use saltern_minion::modules::Invocation;
+use saltern_states::undo::{ProbeFailure, Prober};
+use saltern_system::clock::SystemClock;
+use saltern_wire::io::Clock;
 use saltern_wire::undo::{NOT_UNDONE_FUNCTION, UNDO};
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -11,6 +14,8 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
 
 /// The script that creates the files which [`FILE_STATES`] change.
 const OLD_FILES: &str = "mkdir -p d/sub e empty/sub; printf 'a=1\\n#b=2\\n' > f; chmod 640 f
@@ -338,6 +343,33 @@ fn a_directory_without_undo_does_not_protect_the_files_of_other_states() {
     let results = site.undo();
 
     assert!(site.succeeds("test -d d; test ! -e d/f"), "{results}");
+}
+
+#[test]
+fn a_guarded_run_that_its_time_limit_ends_still_lets_its_programs_settle() {
+    struct Connected;
+    impl Prober for Connected {
+        fn probe(&self) -> Result<(), ProbeFailure> {
+            Ok(())
+        }
+    }
+    let site = Site::new("true", "slow: {cmd.run: [name: sleep 60]}");
+    let call = Invocation {
+        function: "state.apply".into(),
+        arguments: vec!["a".into()],
+        keywords: Map::from_iter([
+            ("confirm_within".into(), json!(10)),
+            ("time_limit".into(), json!(5)),
+        ]),
+    };
+    let clock = SystemClock::new();
+    let start = clock.monotonic();
+
+    let results =
+        site.case.guarded_engine(Arc::new(Connected)).call(&call).expect("a result").value;
+
+    // The guard waits 2 s. A busy machine only makes the run longer.
+    assert!(clock.monotonic() - start >= Duration::from_secs(7), "{results}");
 }
 
 #[test]

@@ -199,7 +199,7 @@ impl Applying<'_> {
         // The reboot is the state's change, so the reactions to it are recorded first.
         let promise = engine.promise(state, &run.reactors_of(state));
         let attempt = engine.with_promises(std::slice::from_ref(&promise), || {
-            engine.checkpoint().map_err(failed)?;
+            engine.checkpoint(self.ending).map_err(failed)?;
             self.save_run(jid, timeout, run, observer, started_at)?;
             engine.shut_down(jid)
         });

@@ -145,8 +145,8 @@ impl Engine {
     }
 
     /// Calls [`Recording::checkpoint`], if this is a real run.
-    pub(super) fn checkpoint(&self) -> Result<(), String> {
-        self.recording().map_or(Ok(()), |recording| recording.checkpoint(&self.host))
+    pub(super) fn checkpoint(&self, ending: &Ending) -> Result<(), String> {
+        self.recording().map_or(Ok(()), |recording| recording.checkpoint(&self.host, ending))
     }
 
     /// Takes up the journal and the guard of the job `jid`, whose run continues after its reboot.

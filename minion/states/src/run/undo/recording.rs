@@ -278,7 +278,7 @@ impl Recording {
     /// run calls this after its last state, and before a reboot.
     ///
     /// Fails with the reason if the period ends first.
-    pub(in crate::run) fn checkpoint(&self, host: &Host) -> Result<(), String> {
+    pub(in crate::run) fn checkpoint(&self, host: &HostMut, ending: &Ending) -> Result<(), String> {
         let has_run_programs = self.has_run_programs.load(Ordering::Relaxed);
         if let Some(writer) = self.writer.lock().as_mut().filter(|writer| writer.has_files()) {
             if has_run_programs {
@@ -289,8 +289,9 @@ impl Recording {
 
         let mut watch = self.watch.lock();
         let Some(Ok(watch)) = &mut *watch else { return Ok(()) };
-        if has_run_programs && !watch.contact.is_failing() {
-            drop(host.sleep(SETTLE_TIME));
+        if has_run_programs && !watch.contact.is_failing() && !ending.is_signalled() {
+            // The time limit may have stopped the run's own handle, but a verdict still follows.
+            drop(host.detached().sleep(SETTLE_TIME));
         }
         watch.prober.expose_changes();
         watch.verdict.take_if(|verdict| verdict.is_ok());
