@@ -98,7 +98,9 @@ impl Journal {
             let dir = run_dir(data_dir, jid);
             (jid, Self::load(&dir).unwrap_or_else(|_| Self::new(&dir, [])))
         }));
-        runs.sort_by_key(|(jid, journal)| std::cmp::Reverse((journal.run.started_micros, *jid)));
+        runs.sort_by_key(|(jid, journal)| {
+            std::cmp::Reverse((journal.run.sequence, journal.run.started_micros, *jid))
+        });
 
         let mut undone = BTreeSet::new();
         for (jid, journal) in &mut runs {
@@ -109,6 +111,12 @@ impl Journal {
             undone.extend(journal.undone_by.map(|_| *jid));
         }
         runs
+    }
+
+    /// Returns the [sequence](RunInfo::sequence) that puts a new journal after all others.
+    pub(crate) fn next_sequence(data_dir: &Path) -> u64 {
+        let runs = Self::load_all(data_dir);
+        runs.first().map_or(0, |(_, newest)| newest.run.sequence).saturating_add(1)
     }
 
     /// Iterates over the states that have changed something, or may have.

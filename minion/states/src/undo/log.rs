@@ -91,6 +91,9 @@ pub(crate) struct RunInfo {
     pub revisions: RunRevisions,
     /// The key under which the record of applied states notes that the run's plan is done.
     pub plan_key: Option<u64>,
+    /// The place of the run in the order of the host's journals. The wall clock can go back.
+    #[serde(default)]
+    pub sequence: u64,
 }
 
 /// The description of a state, without its arguments.

@@ -67,3 +67,40 @@ pub(super) fn size_of_tree(dir: &Path) -> u64 {
     });
     sizes.sum()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::undo::journal::{Record, RunInfo, StateInfo};
+    use crate::undo::run_dir;
+    use saltern_sls::secrets::Secrets;
+    use saltern_wire::{JobId, LogicalTime};
+
+    /// Journals a run with a change at `day` on the wall clock, and applies the limits.
+    fn run_on(data_dir: &Path, day: u64) -> JobId {
+        let started_micros = day * 24 * 3600 * 1_000_000;
+        let sequence = Journal::next_sequence(data_dir);
+        let time = LogicalTime::from_unix_micros(started_micros + sequence * 1_000_000);
+        let jid = JobId::local(time, None);
+
+        let mut writer = Writer::new(&run_dir(data_dir, jid));
+        writer.add(Record::Run(RunInfo { started_micros, sequence, ..RunInfo::default() }));
+        writer.add(Record::State(StateInfo::default()));
+        writer.close(&Secrets::default()).unwrap();
+        prune(data_dir, started_micros);
+        jid
+    }
+
+    #[test]
+    fn the_last_run_is_kept_and_is_the_newest_after_the_clock_has_gone_back() {
+        let dir = tempfile::tempdir().unwrap();
+        for _ in 0..RUNS_MAX {
+            run_on(dir.path(), 21_000);
+        }
+
+        let last = run_on(dir.path(), 20_000);
+
+        let runs = Journal::load_all(dir.path());
+        assert_eq!((runs.len(), runs[0].0), (RUNS_MAX, last));
+    }
+}

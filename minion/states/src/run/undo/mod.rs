@@ -73,7 +73,7 @@ impl Applying<'_> {
             private_paths: private.map(|state| state.name.clone().into()).collect(),
         };
         let plan_key = self.options.plan.map(|id| engine.done_key(id));
-        let run = RunInfo { started_micros, revisions, plan_key };
+        let run = RunInfo { started_micros, revisions, plan_key, ..RunInfo::default() };
 
         let recording = Recording::new(engine, self.ending, jid, run, terms);
         engine.recording.replace(Some(Arc::new(recording)));

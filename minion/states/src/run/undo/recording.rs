@@ -12,7 +12,7 @@ use crate::run::plan::resource_of;
 use crate::run::prefetch::environment_of;
 use crate::run::time_limit::{EndRun, Ending};
 use crate::undo::contact::{Contact, PROBE_INTERVAL, spread};
-use crate::undo::journal::{Record, RunInfo, StateInfo};
+use crate::undo::journal::{Journal, Record, RunInfo, StateInfo};
 use crate::undo::writer::{SaveError, TOO_LARGE, Writer, is_too_large};
 use crate::undo::{ProbeFailure, Prober, run_dir};
 use parking_lot::Mutex;
@@ -375,7 +375,8 @@ impl Recording {
         let open = || {
             let mut writer = Writer::open(&run_dir(&self.data_dir, self.jid))?;
             if writer.journal().states.is_empty() {
-                writer.add(Record::Run(self.run.clone()));
+                let sequence = Journal::next_sequence(&self.data_dir);
+                writer.add(Record::Run(RunInfo { sequence, ..self.run.clone() }));
             }
             io::Result::Ok(writer)
         };
