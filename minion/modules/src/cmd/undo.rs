@@ -55,7 +55,7 @@ pub(super) fn declared(args: &Args, shell: &Program) -> Result<Option<Reversal>,
         (Some(Value::String(line)), false) if !line.trim().is_empty() => {
             let mut arguments = reversal::inherit(args, INHERITED);
             arguments["name"] = json!(line);
-            (UndoPhase::Restore, "ran the undo command of", arguments)
+            (UndoPhase::Restore, "executed the undo command of", arguments)
         }
         (Some(_), false) => {
             return Err(ArgumentError("argument undo must be a command line, or false".into()));

@@ -6,6 +6,7 @@ use super::log::{self, Backup, CONTENT_FILE, LOG_FILE};
 use super::snapshot::{Content, Snapshot};
 use super::{DIR, run_dir};
 use saltern_modules::undo::Reversal;
+use saltern_wire::undo::STEP_MODULE;
 use saltern_wire::{JobId, cast};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -243,8 +244,11 @@ impl Journal {
 }
 
 impl std::fmt::Display for StateInfo {
-    /// Formats the state as `cmd.run "notify the team"`.
+    /// Formats the state as `cmd.run "notify the team"`, and a step of an operator's undo as
+    /// `the undo of "notify the team"`.
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(out, "{} {:?}", self.function, self.id)
+        let is_step = self.function.split('.').next() == Some(STEP_MODULE);
+        let function = if is_step { "the undo of" } else { self.function.as_str() };
+        write!(out, "{function} {:?}", self.id)
     }
 }

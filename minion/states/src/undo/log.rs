@@ -60,7 +60,7 @@ pub(crate) enum Record {
     /// A state has ended.
     Finished {
         state: usize,
-        /// Whether it has succeeded without changes.
+        /// Whether it is known to have changed nothing.
         is_unchanged: bool,
         /// Whether its result has a diff.
         has_shown_diff: bool,

@@ -373,6 +373,21 @@ fn a_guarded_run_that_its_time_limit_ends_still_lets_its_programs_settle() {
 }
 
 #[test]
+fn an_undo_names_commands_and_its_own_steps_but_no_state_that_only_pretends_to_fail() {
+    let sls = "c: {cmd.run: [name: echo up, undo: echo down]}\n\
+               pretender: {test.fail_without_changes: []}";
+    let site = Site::new("true", sls);
+    site.apply();
+
+    let first = site.undo();
+    let second = site.undo();
+
+    assert!(first.contains("The undo has executed the undo command of cmd.run"), "{first}");
+    assert!(!first.contains("pretender"), "{first}");
+    assert!(second.contains("Not undone: the undo of"), "{second}");
+}
+
+#[test]
 fn variables_of_the_run_leave_nothing_to_undo() {
     let trip = RoundTrip::of_state("environ.setenv: [name: A, value: b]");
 

@@ -505,7 +505,6 @@ impl StateRecording {
     /// Ends the record of the call, whose result is `report`. That gets a warning if a change could
     /// not be journaled.
     pub(in crate::run) fn finish(&self, host: &Host, report: &mut StateResult) {
-        let is_unchanged = !report.has_changes() && !report.is_failure();
         if self.index.get().is_none()
             && (!report.has_changes()
                 || report.result.is_none()
@@ -515,6 +514,9 @@ impl StateRecording {
             return;
         }
 
+        // A state that fails may have changed more than it reports, unless it only pretends.
+        let is_unchanged = !report.has_changes()
+            && (!report.is_failure() || self.description().0.function.starts_with("test."));
         let has_announced = self.index.get().is_some();
         let has_shown_diff = report.changes.to_string().contains("@@ -");
         let finished = self.run.with_writer(|writer| {
