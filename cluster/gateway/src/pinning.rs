@@ -39,7 +39,8 @@ pub(crate) struct RunningJob {
     pub revisions: Revisions,
     /// The time since the job was sent to the minion.
     age: Duration,
-    /// Whether the job was killed and given up on. The kill may not have reached the minion.
+    /// Whether the job was killed. The minion may still run it, because the end of a rollout, an
+    /// orchestration or a token only keeps further minions from starting.
     is_killed: bool,
 }
 
@@ -90,7 +91,7 @@ pub(crate) fn running_jobs(
 ) -> Result<Vec<RunningJob>, CallError> {
     let tables = context.tables();
     let open = tables.open_jobs_for(minion.ordinal).into_iter().rev();
-    let accepted = open.filter(|open| open.accepted && !tables.is_killed(&open.jid));
+    let accepted = open.filter(|open| open.accepted);
 
     // The given-up runs are read last, so that a run is found even if it is given up on just now.
     let mut runs = BTreeMap::new();
@@ -202,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_killed_and_given_up_run_keeps_its_files_unless_another_run_is_queued() {
+    fn a_killed_run_keeps_its_files_unless_another_run_is_queued() {
         let killed = || RunningJob { is_killed: true, ..job(600, "state.apply", json!({})) };
         let queued = job(20, "state.apply", json!({"queue": true}));
 

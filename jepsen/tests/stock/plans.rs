@@ -28,6 +28,17 @@ restart:
 /// A state that is the same on both minions, and whose diff has a secret.
 const SHARED: &str = "LAB/shared: {file.managed: [contents: 'is {{ pillar.password }}']}";
 
+/// States that fetch a file only after the file `gate` has let them go on.
+const LATE: &str = "\
+wait:
+  cmd.run:
+    - name: touch waiting; while [ -e gate ]; do sleep 0.2; done
+    - cwd: LAB/{{ grains.id }}
+LAB/{{ grains.id }}/late:
+  file.managed:
+    - source: salt://late.txt
+";
+
 /// The drift schedule of the documentation, at a shorter interval.
 const DRIFT_SCHEDULE: &str = "\
 schedule:
@@ -93,6 +104,8 @@ pub async fn check_rollouts(release: Release) -> anyhow::Result<()> {
     mixed.fleet.real.kill_master(leader)?;
     mixed.run(&format!("rm web/gate; timeout 400 saltern rollout follow {id}"))?;
     mixed.expect_version("one")?;
+
+    mixed.a_run_keeps_its_files_when_its_rollout_is_killed()?;
 
     // A failure on the stock minion takes both minions back to the states and the pillar of `one`.
     mixed.push("two")?;
@@ -266,6 +279,25 @@ impl MixedFleet {
             self.check(&start, 0, &[reason])?;
         }
         Ok(())
+    }
+
+    fn a_run_keeps_its_files_when_its_rollout_is_killed(&self) -> anyhow::Result<()> {
+        self.write("tree/late.sls", LATE)?;
+        self.write("tree/late.txt", "planned")?;
+        self.push("one")?;
+        let plan = self.plan("late", 0)?;
+        self.write("tree/late.txt", "unreviewed")?;
+        self.push("one")?;
+
+        let start = format!("touch web/gate; saltern apply {plan} --waves --yes --async -o json");
+        let view: Value = serde_json::from_str(&self.run(&start)?)?;
+        let id = view["id"].as_str().context("the rollout has no id")?;
+        self.fleet.shell.retry("ls $LAB/web/waiting")?;
+        self.run(&format!("saltern rollout kill {id} && rm web/gate"))?;
+
+        self.fleet.shell.retry("grep . $LAB/web/late")?;
+        assert_eq!(self.run("cat web/late")?, "planned");
+        self.run(&format!("saltern unfreeze --rollout {id} --yes")).map(drop)
     }
 
     /// Stages the pillar of `version`, and applies it to the stock minion up to the gate. The
