@@ -65,8 +65,8 @@ async fn update(
 }
 
 /// Returns whether `call` would apply an SLS at an older revision than that of its last good run in
-/// `record`. The results in `dry_run` tell which SLS files the call applies. Returns `false` if
-/// `revisions` belong to a rollback, which goes back on purpose.
+/// `record`. The results in `dry_run` tell which SLS files the call applies. If `revisions` belong
+/// to a rollback, which goes back on purpose, only the runs at revisions from after it count.
 pub(crate) fn goes_backwards(
     record: &LastGood,
     call: &Invocation,
@@ -76,9 +76,13 @@ pub(crate) fn goes_backwards(
     let mut after = record.clone();
     note_run(&mut after, call, revisions, dry_run);
 
-    let mut good = record.runs.iter().flat_map(GoodRun::all_sls);
-    !is_rollback(revisions)
-        && good.any(|(environment, name)| !after.has_good_run(environment, name))
+    let undoes = revisions.ages.as_ref().and_then(|ages| ages.undoes);
+    let must_stay = |run: &&GoodRun| {
+        let mut used = run.files.values().chain(run.pillar.values());
+        undoes.is_none_or(|undoes| used.any(|revision| revision.age > undoes))
+    };
+    let mut good = record.runs.iter().filter(must_stay).flat_map(GoodRun::all_sls);
+    good.any(|(environment, name)| !after.has_good_run(environment, name))
 }
 
 /// Notes in `record` that `call` has run at `revisions`. Returns the run if its `outcome` is good.
@@ -136,4 +140,44 @@ fn note_run(
 
 fn is_rollback(revisions: &Revisions) -> bool {
     revisions.ages.as_ref().is_some_and(|ages| ages.undoes.is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::outcomes::outcome;
+    use saltern_wire::ClusterId;
+    use saltern_wire::fetch::{RevisionAge, RevisionAges};
+    use saltern_wire::files::ObjectId;
+    use serde_json::json;
+
+    /// Returns the revision `number` of the files, for a run that `undoes` those up to another one.
+    fn revisions(number: u8, undoes: Option<u64>) -> Revisions {
+        let ages = RevisionAges {
+            founding_cluster: ClusterId::from_bytes([1; 16]),
+            generation: 1,
+            chosen_after: None,
+            files: [(Environment::base(), RevisionAge::new(1, number.into()))].into(),
+            pillar: Default::default(),
+            undoes: undoes.map(|version| RevisionAge::new(1, version)),
+            stops: Vec::new(),
+        };
+        let files = [(Environment::base(), ObjectId([number; 20]))].into();
+        Revisions { files, ages: Some(Box::new(ages)), ..Revisions::default() }
+    }
+
+    #[test]
+    fn a_rollback_goes_back_from_its_change_but_not_from_a_later_fix() {
+        let call = Invocation { function: "state.apply".into(), ..Invocation::default() };
+        let planned = outcome(json!({"a": {"__sls__": "app", "result": null}}), true);
+
+        for (sls, number, is_refused) in [("app", 2, false), ("app", 3, true), ("db", 3, false)] {
+            let applied = [("base".to_owned(), sls.to_owned())];
+            let mut record = LastGood::default();
+            record.merge(GoodRun::at(&revisions(number, None), applied, &[]).unwrap());
+
+            let goes_back = goes_backwards(&record, &call, &revisions(1, Some(2)), &planned);
+            assert_eq!(goes_back, is_refused, "{sls} at {number}");
+        }
+    }
 }

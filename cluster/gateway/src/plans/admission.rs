@@ -1,4 +1,4 @@
-//! Decides whether a stock minion is sent the run that applies a plan.
+//! Decides whether a stock minion is sent the run that applies a plan, or that rolls it back.
 //!
 //! Salt cannot be limited to the planned changes, so the whole run is either sent or not.
 
@@ -7,6 +7,7 @@ use super::{StockPlan, applied_plan, is_rollout_check, results_mut};
 use crate::context::{Context, Minion, unreadable};
 use crate::last_good::goes_backwards;
 use crate::outcomes::{outcome, refusal};
+use saltern_model::rollout::Rollout;
 use saltern_wire::JobId;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::TreeKind;
@@ -15,6 +16,10 @@ use saltern_wire::job::{Job, Outcome};
 use saltern_wire::plan::{APPLY_PLAN, NOT_IN_PLAN, PlanId, already_applied};
 use saltern_wire::session::CallError;
 use saltern_wire::state_run::{StateStatus, outline};
+use serde_json::json;
+
+/// The tag of the result that stands for a step of a rollback that is not needed.
+const NO_ROLLBACK_TAG: &str = "state_|-rollback_|-No changes_|-rollback";
 
 /// The events since a plan was made that matter for one of its minions.
 #[derive(Default)]
@@ -37,14 +42,18 @@ pub(crate) fn answer(
     job: &Job,
 ) -> Result<Option<Outcome>, CallError> {
     let tables = context.tables();
+    let rollout = || {
+        let workflow = job.cause.as_ref().and_then(|cause| cause.workflow());
+        workflow.and_then(|(_, id)| tables.rollout_record(id))
+    };
     let id = if job.function == APPLY_PLAN {
         applied_plan(job)
     } else if is_rollout_check(&job.function, &job.keywords) {
         // Look at the rollout's plan too. The host may have applied it as a native minion, and may
         // then have health checks that a ping must not pass.
-        let workflow = job.cause.as_ref().and_then(|cause| cause.workflow());
-        let rollout = workflow.and_then(|(_, id)| tables.rollout_record(id));
-        rollout.map(|rollout| rollout.spec.request.plan)
+        rollout().map(|rollout| rollout.spec.request.plan)
+    } else if let Some(rollout) = rollout() {
+        return answer_rollback(context, minion, job, &rollout);
     } else {
         return Ok(None);
     };
@@ -97,8 +106,7 @@ pub(super) fn decide(id: PlanId, mut planned: Outcome, since: SincePlan) -> Opti
         return refuse("this run would take the host back to an older revision".into());
     }
 
-    let states = outline(&planned.value).unwrap_or_default();
-    if states.iter().any(|state| state.status == StateStatus::WouldChange) {
+    if has_changes(&planned) {
         return None;
     }
 
@@ -107,6 +115,64 @@ pub(super) fn decide(id: PlanId, mut planned: Outcome, since: SincePlan) -> Opti
         entry["comment"] = "Not run, because the plan has no changes for this stock minion".into();
     }
     Some(planned)
+}
+
+/// Does the work of [`answer`] for `job`, which is a step of the rollback of `rollout`.
+fn answer_rollback(
+    context: &Context,
+    minion: &Minion,
+    job: &Job,
+    rollout: &Rollout,
+) -> Result<Option<Outcome>, CallError> {
+    let id = rollout.spec.request.plan;
+    let was_refused = rollout.refused.contains(minion.ordinal.0)
+        && earlier_application(context, minion, id)?.is_none();
+
+    let plan = StockPlan::read(context, minion, id)?;
+    let planned = plan.as_ref().map(|plan| &plan.outcome);
+    let record = context.tables().last_good(minion.ordinal).map_err(unreadable)?;
+    let has_later_fix = planned.zip(job.revisions.as_ref()).is_some_and(|(planned, revisions)| {
+        goes_backwards(&record, &job.invocation(), revisions, planned)
+    });
+    Ok(decide_rollback(planned, was_refused, has_later_fix))
+}
+
+/// Decides whether a stock minion takes a step of a rollback. Returns `None` if so, and otherwise
+/// the outcome to record instead of a run. `planned` is the minion's dry run, if it has made one.
+///
+/// The last recorded run may be much older than what the host has. So a host is left alone if the
+/// plan `was_refused` there, or had nothing to change.
+pub(super) fn decide_rollback(
+    planned: Option<&Outcome>,
+    was_refused: bool,
+    has_later_fix: bool,
+) -> Option<Outcome> {
+    if was_refused {
+        return Some(refusal("the plan has not run on this stock minion, so it is left as it is"));
+    }
+    if planned.is_some_and(|planned| !has_changes(planned)) {
+        let entry = json!({
+            "name": "No changes",
+            "changes": {},
+            "result": true,
+            "comment": "Not run, because the plan had no changes for this stock minion",
+            "__id__": "rollback",
+            "__run_num__": 0,
+        });
+        let mut answer = outcome(json!({ NO_ROLLBACK_TAG: entry }), true);
+        add_health(&mut answer, &[]);
+        return Some(answer);
+    }
+
+    let reason = "this rollback would undo a revision that is newer than the plan; check the \
+                  host, and go back with `saltern plan --at` if it needs that";
+    has_later_fix.then(|| refusal(reason))
+}
+
+/// Returns whether the dry run `planned` would change something.
+fn has_changes(planned: &Outcome) -> bool {
+    let states = outline(&planned.value).unwrap_or_default();
+    states.iter().any(|state| state.status == StateStatus::WouldChange)
 }
 
 /// Returns the newest job that has applied the plan `id` on `minion`, and whether it has succeeded.

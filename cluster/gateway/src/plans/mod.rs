@@ -8,9 +8,9 @@
 //!   a rollout's state.check   test.ping               an empty list of checks
 //! ```
 //!
-//! This module rewrites the calls. [`admission`] decides whether a plan may be applied, and
-//! [`results`] completes the returns. Both read only the replicated state and the job's revisions,
-//! so any master can take over at any point.
+//! This module rewrites the calls. [`admission`] decides whether a plan may be applied or rolled
+//! back, and [`results`] completes the returns. Both read only the replicated state and the job's
+//! revisions, so any master can take over at any point.
 //!
 //! **Invariants.** A plan reaches Salt only with `test=True`. A run that has only predicted a
 //! change does not count as applied. A health check is never reported as passed.

@@ -1,7 +1,7 @@
 //! Tests of the decisions about the plans of stock minions. Those of the calls are in `translate`.
 
 use super::StockPlan;
-use super::admission::{SincePlan, decide};
+use super::admission::{SincePlan, decide, decide_rollback};
 use super::results::*;
 use crate::outcomes::outcome;
 use saltern_wire::health_check::{HEALTH_TAG, UNCHECKED_KEY};
@@ -83,6 +83,22 @@ fn a_plan_is_applied_once_and_only_at_its_revisions() {
     ] {
         let answer = decide(plan_id(), run(None, true), since).unwrap();
         assert!(was_not_attempted(&answer) && answer.success == success, "{answer:?}");
+    }
+}
+
+#[test]
+fn a_rollback_is_sent_only_to_a_host_that_the_plan_has_changed_last() {
+    let changing = run(None, true);
+    let quiet = run(Some(true), false);
+    for (planned, was_refused, has_later_fix, success) in [
+        (Some(&changing), false, false, None),
+        (None, false, false, None),
+        (Some(&changing), true, false, Some(false)),
+        (Some(&changing), false, true, Some(false)),
+        (Some(&quiet), false, false, Some(true)),
+    ] {
+        let answer = decide_rollback(planned, was_refused, has_later_fix);
+        assert_eq!(answer.map(|answer| answer.success), success);
     }
 }
 
