@@ -316,8 +316,14 @@ fn record_complete_return(
         super::automation::rollout::record_refused(tx, jid, ordinal, is_run_refused);
     }
 
-    let progress =
-        if is_left_out(tx, jid, summary)? { Progress::LeftOut } else { progress_of(summary) };
+    // A rollout counts a run that was left out against its budget, which follows the failures.
+    let progress = if !is_left_out(tx, jid, summary)? {
+        progress_of(summary)
+    } else if super::automation::rollout::has_job(tx.index, jid) {
+        Progress::Failed
+    } else {
+        Progress::LeftOut
+    };
     if progress == Progress::LeftOut && summary.as_ref().is_ok_and(|summary| summary.is_disabled) {
         effect::count_disabled_highstate(tx, jid, ordinal)?;
     }

@@ -25,6 +25,7 @@ use saltern_wire::fetch::Revisions;
 use saltern_wire::id::TokenId;
 use saltern_wire::job::{Job, Outcome};
 use saltern_wire::plan::{APPLY_PLAN, PlanId};
+use saltern_wire::state_run::{HIGHSTATE_DISABLED, RETCODE_LEFT_OUT};
 use saltern_wire::target::Target;
 use saltern_wire::undo::{REPORT_KEY, UNDONE_TAG};
 use saltern_wire::{JobId, LogicalTime, Map};
@@ -345,6 +346,20 @@ fn a_spent_budget_spares_only_the_healthy_minions_that_have_not_begun_to_go_back
 
     assert_eq!(scene.view().summary.status, RolloutStatus::RollbackFailed);
     assert_eq!(scene.states(), [NotRolledBack, NotRolledBack, RolledBack, RolledBack, RolledBack]);
+}
+
+#[test]
+fn a_run_that_is_left_out_counts_against_the_budget_at_once() {
+    let storage = TestStorage::memory();
+    let (mut scene, jid) = Scene::applying(&storage, &[1, 2], 1, &[]);
+    let value = json!({"name": HIGHSTATE_DISABLED, "result": "False"});
+    let disabled = Outcome { value, retcode: RETCODE_LEFT_OUT, ..outcome("", false) };
+
+    scene.replica.run(accept_job(jid, 1)).unwrap();
+    scene.replica.run(record_return(1, return_parts(jid, &disabled))).unwrap();
+
+    assert_eq!(scene.view().summary.status, RolloutStatus::Stopped);
+    assert_eq!(scene.states(), [MinionState::Failed, MinionState::Pending]);
 }
 
 #[test]

@@ -254,6 +254,12 @@ pub(crate) fn unfinished_of(index: &Index, id: &AutomationId) -> Option<JobId> {
     own.find(|rollout| !is_history(index, rollout)).map(|rollout| rollout.spec.id)
 }
 
+/// Returns whether a stored rollout has opened the job `jid`, which may have closed.
+pub(in crate::machine) fn has_job(index: &Index, jid: JobId) -> bool {
+    let mut jobs = index.automations.rollouts.values().flat_map(|rollout| &rollout.jobs);
+    jobs.any(|job| job.jid == jid)
+}
+
 /// Returns whether `rollout` has ended and has no freeze, so that its record only informs.
 fn is_history(index: &Index, rollout: &Rollout) -> bool {
     rollout.has_ended() && !freeze::is_owned_by_rollout(index, rollout.spec.id)
