@@ -217,6 +217,16 @@ impl MixedFleet {
         self.check(&format!("saltern apply {older} web -t 120"), 1, &["an older revision"])?;
         self.expect_version("one")?;
 
+        self.run("saltern run '*' state.apply -t 120")?;
+        for minion in ["minion-1", "web"] {
+            self.check(&format!("{apply} {minion}"), 1, &["but other revisions"])?;
+        }
+        self.expect_version("two")?;
+
+        // The later checks begin with `one` on both minions.
+        self.push("one")?;
+        self.run("saltern run '*' state.apply -t 120")?;
+
         let failed = self.plan("missing", 1)?;
         self.check(&format!("saltern apply {failed} web -t 120"), 1, &["the plan has no states"])
     }

@@ -26,6 +26,8 @@ const NO_ROLLBACK_TAG: &str = "state_|-rollback_|-No changes_|-rollback";
 pub(super) struct SincePlan {
     /// The job that has applied the plan there, and whether it has succeeded.
     pub applied_by: Option<(JobId, bool)>,
+    /// Whether a run at other revisions has changed the host after that job.
+    pub is_replaced: bool,
     /// An environment whose planned revision the cluster no longer has, as `TREE/NAME`.
     pub lost_environment: Option<String>,
     /// Whether the host has got a newer revision of a planned SLS.
@@ -73,8 +75,14 @@ pub(crate) fn answer(
         return Ok(Some(refusal(NOT_IN_PLAN)));
     };
     let record = tables.last_good(minion.ordinal).map_err(unreadable)?;
+    let applied_by = earlier_application(context, minion, id)?;
+    let is_replaced = match applied_by {
+        Some((jid, _)) => is_replaced(context, minion, jid, &planned)?,
+        None => false,
+    };
     let since = SincePlan {
-        applied_by: earlier_application(context, minion, id)?,
+        applied_by,
+        is_replaced,
         lost_environment: lost_environment(job, &planned, revisions),
         is_overtaken: goes_backwards(&record, &job.invocation(), revisions, &plan.outcome),
     };
@@ -91,6 +99,12 @@ pub(crate) fn answer(
 pub(super) fn decide(id: PlanId, mut planned: Outcome, since: SincePlan) -> Option<Outcome> {
     let refuse = |reason: String| Some(refusal(&format!("{reason}; make a new plan")));
     match since.applied_by {
+        Some((jid, true)) if since.is_replaced => {
+            return refuse(format!(
+                "job {jid} has applied this plan on this minion, but other revisions have been \
+                 applied since"
+            ));
+        }
         Some((jid, true)) => return Some(outcome(already_applied(id, jid), true)),
         Some((jid, false)) => {
             return refuse(format!(
@@ -190,6 +204,28 @@ fn earlier_application(
         }
     }
     Ok(None)
+}
+
+/// Returns whether a run at other revisions than the `planned` ones has changed `minion` after the
+/// job `jid`. The last good runs cannot tell, because many runs are not recorded there.
+fn is_replaced(
+    context: &Context,
+    minion: &Minion,
+    jid: JobId,
+    planned: &Revisions,
+) -> Result<bool, CallError> {
+    let tables = context.tables();
+    let runs = tables.state_runs(minion.ordinal).map_err(unreadable)?;
+    let later = runs.iter().rev().take_while(|run| run.jid != jid);
+    for run in later.filter(|run| run.changed > 0 || run.failed > 0) {
+        // The minion's own runs name no revisions, and get the current ones.
+        let job = tables.decoded_job(&run.jid).map_err(unreadable)?;
+        let used = job.and_then(|job| job.revisions).unwrap_or_else(|| tables.revisions());
+        if used.files != planned.files || used.pillar != planned.pillar {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Returns an environment, as `TREE/NAME`, that is among the `planned` revisions but no longer

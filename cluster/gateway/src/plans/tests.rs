@@ -75,7 +75,9 @@ fn a_plan_without_states_succeeds_and_can_be_applied() {
 #[test]
 fn a_plan_is_applied_once_and_only_at_its_revisions() {
     let jid = plan_id().jid;
+    let applied_by = Some((jid, true));
     for (since, success) in [
+        (SincePlan { applied_by, is_replaced: true, ..SincePlan::default() }, false),
         (SincePlan { applied_by: Some((jid, true)), ..SincePlan::default() }, true),
         (SincePlan { applied_by: Some((jid, false)), ..SincePlan::default() }, false),
         (SincePlan { lost_environment: Some("files/dev".into()), ..SincePlan::default() }, false),

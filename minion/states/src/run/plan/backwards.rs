@@ -142,6 +142,15 @@ impl SlsUse {
         })
     }
 
+    /// Returns whether the [completed](Self::complete) `run` has other commits than this record.
+    /// The ages do not matter, because a revert is newer than the change that it takes back.
+    fn differs_from(&self, run: &Self) -> bool {
+        run.revisions.iter().any(|own| {
+            let mut recorded = self.revisions.iter();
+            recorded.any(|last| last.has_environment_of(own) && last.commit != own.commit)
+        })
+    }
+
     /// Returns the record that replaces this one when the [completed](Self::complete) `run` is
     /// applied. The same files at a lower age do not lower the record, except in a rollback.
     fn after(&self, run: &Self, kind: RunKind) -> Self {
@@ -214,6 +223,15 @@ impl Applying<'_> {
         let warning = format!("Without test mode, no state would be applied, because {reason}");
         self.engine.run_context.notes.warn(warning);
         Ok(())
+    }
+
+    /// Returns whether one of the SLS in `low` was last `applied` at other commits than this run's.
+    pub(super) fn has_other_revisions(&self, applied: &AppliedRecord, low: &Low) -> bool {
+        let Some(uses) = self.sls_uses(low) else { return false };
+        uses.by_key.iter().any(|(key, (_, own))| {
+            let last = applied.sls_uses.get(key);
+            last.is_some_and(|last| last.differs_from(&last.complete(own, &uses.ages)))
+        })
     }
 
     /// Records the revisions at which a real run applies the SLS in `low`. Must be called before
@@ -348,6 +366,20 @@ mod tests {
             (run(1, (2, 1, 30), PILLAR), Automatic),
         ] {
             assert_eq!(recorded.after(&own, kind), own, "{kind:?}");
+        }
+    }
+
+    #[test]
+    fn a_host_has_left_a_plan_once_it_has_other_commits_of_any_age() {
+        let plan = run(1, FILES, PILLAR);
+        for (case, recorded, has_left) in [
+            ("the plan", plan.clone(), false),
+            ("the same files at another age", run(1, (2, 1, 30), PILLAR), false),
+            ("a rollback", run(1, OLD_FILES, PILLAR), true),
+            ("a rolled back environment", run(1, (1, 1, 30), PILLAR), true),
+            ("another pillar", run(1, FILES, (6, 1, 5)), true),
+        ] {
+            assert_eq!(recorded.differs_from(&plan), has_left, "{case}");
         }
     }
 

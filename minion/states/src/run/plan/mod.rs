@@ -194,9 +194,10 @@ impl Applying<'_> {
     /// Implements `state.apply_plan`: applies the states in `low`, but allows only the changes that
     /// the plan showed. A plan is an earlier dry run whose results the masters have stored.
     ///
-    /// Succeeds without running anything if the plan was already applied here. Fails if the call is
-    /// not a job from the masters, an earlier job applied a part of the plan, the plan cannot be
-    /// fetched or recorded, the host has a newer revision, or the set of states has changed.
+    /// Succeeds without running anything if the plan was already applied here, and fails if the
+    /// host has got other revisions since. Also fails if the call is not a job from the masters, an
+    /// earlier job applied a part of the plan, the plan cannot be fetched or recorded, the host has
+    /// a newer revision, or the set of states has changed.
     fn apply_plan(&mut self, low: Low) -> Result<FunctionOutput, String> {
         let (Some(id), Some(jid), Some(masters)) = (
             self.options.plan,
@@ -213,6 +214,12 @@ impl Applying<'_> {
         let done_key = self.engine.done_key(id);
         let applied = AppliedRecord::load(&self.engine.data_dir);
         if let Some(OrderedJob { jid: earlier, .. }) = applied.job(done_key) {
+            if self.has_other_revisions(&applied, &low) {
+                return Err(format!(
+                    "{REFUSED}job {earlier} has applied this plan on this minion, but other \
+                     revisions have been applied since; make a new plan"
+                ));
+            }
             return Ok(already_applied(id, earlier).into());
         }
         if let Some(OrderedJob { jid: earlier, .. }) = applied.job(begun_key) {

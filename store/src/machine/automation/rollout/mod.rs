@@ -163,7 +163,7 @@ pub(crate) fn check_start(
     }
     freeze::check_no_rollout(index, &spec.minions)?;
 
-    // A minion applies a plan only once, so it would report success and keep the earlier revision.
+    // A minion applies a plan only once, so those that were rolled back would refuse it.
     let plan = spec.request.plan.jid;
     let mut earlier = index.automations.rollouts.values();
     match earlier
