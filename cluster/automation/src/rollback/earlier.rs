@@ -29,6 +29,9 @@ pub(super) struct StoppedRollout {
     /// The jobs that applied its plan.
     pub jobs: Vec<JobId>,
     pub earlier_runs: Vec<EarlierRuns>,
+    /// The hosts on which the change is good after all, because they have passed a successful
+    /// rollout of the same plan. A host applies a plan only once, so it has no run of that rollout.
+    pub confirmed: RoaringBitmap,
 }
 
 /// Collects the good runs that a new rollout will replace, with the hosts that have them.
@@ -80,7 +83,7 @@ pub(super) fn trusted_runs(
     let mut own: Vec<&HostRun> = Vec::new();
     for run in reported {
         let rollout = run.job.and_then(|job| stopped.iter().find(|one| one.jobs.contains(&job)));
-        let Some(rollout) = rollout else {
+        let Some(rollout) = rollout.filter(|one| !one.confirmed.contains(ordinal)) else {
             append(&mut runs, run.clone());
             own.push(run);
             continue;
@@ -165,7 +168,8 @@ mod tests {
         let job = JobId::mint(LogicalTime::ZERO, 0);
         let mut replaced = Replaced::default();
         replaced.add(1, &[run(&["app", "db"], 3)], &["app".to_owned()]);
-        let stopped = [StoppedRollout { jobs: vec![job], earlier_runs: replaced.take_groups() }];
+        let earlier_runs = replaced.take_groups();
+        let stopped = [StoppedRollout { jobs: vec![job], earlier_runs, confirmed: [2].into() }];
         let reported =
             [run(&["db"], 6), run(&["motd"], 7), HostRun { job: Some(job), ..run(&["app"], 9) }];
 
@@ -181,7 +185,7 @@ mod tests {
         let jobs = [1, 2].map(|slot| JobId::mint(LogicalTime::ZERO, slot));
         let stop = |job, earlier: HostRun| {
             let earlier_runs = vec![EarlierRuns { runs: vec![earlier], minions: [1].into() }];
-            StoppedRollout { jobs: vec![job], earlier_runs }
+            StoppedRollout { jobs: vec![job], earlier_runs, confirmed: RoaringBitmap::new() }
         };
         let mut stopped = [stop(jobs[0], run(&["app", "db"], 3)), stop(jobs[1], run(&["db"], 6))];
         let reported = [

@@ -16,7 +16,7 @@ use saltern_model::freeze::name_some;
 use saltern_model::rollback::History;
 use saltern_model::rollout::record::{EarlierRuns, HostRun, RollbackStep};
 use saltern_model::rollout::view::JobPurpose;
-use saltern_model::rollout::{ROLLBACK_STEPS_MAX, RolloutSpec};
+use saltern_model::rollout::{ROLLBACK_STEPS_MAX, RolloutSpec, RolloutStatus};
 use saltern_model::staging::StagedRevision;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::excerpt::DescribedCall;
@@ -24,7 +24,7 @@ use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::last_good::{DatedRevision, GoodRun};
 use saltern_wire::plan::name_set;
 use saltern_wire::testing::planted::{self, Planted};
-use saltern_wire::{LogicalTime, MinionId, Ordinal, Value};
+use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use steps::{Change, Commits, Gap, HOST_STEPS_MAX, Host, Rollback};
@@ -202,11 +202,20 @@ fn stopped_rollouts(tables: &Tables) -> Result<Vec<StoppedRollout>, StoreError> 
     let summaries = tables.rollouts(&ReadScope::default())?;
     let stopped = summaries.iter().filter(|summary| summary.stop.is_some());
 
+    let succeeded = summaries.iter().filter(|summary| summary.status == RolloutStatus::Succeeded);
+    let mut passed_by_plan: BTreeMap<JobId, RoaringBitmap> = BTreeMap::new();
+    for rollout in succeeded.filter_map(|summary| tables.rollout_record(summary.id)) {
+        let passed = passed_by_plan.entry(rollout.spec.request.plan.jid).or_default();
+        *passed |= rollout.changed() - rollout.failed();
+    }
+
     let mut all = Vec::new();
     for rollout in stopped.filter_map(|summary| tables.rollout_record(summary.id)) {
         let applying = rollout.jobs.iter().filter(|job| job.purpose == JobPurpose::Apply);
         let jobs = applying.map(|job| job.jid).collect();
-        all.push(StoppedRollout { jobs, earlier_runs: rollout.spec.earlier_runs });
+        let plan = rollout.spec.request.plan.jid;
+        let confirmed = passed_by_plan.get(&plan).cloned().unwrap_or_default();
+        all.push(StoppedRollout { jobs, earlier_runs: rollout.spec.earlier_runs, confirmed });
     }
     Ok(all)
 }

@@ -551,7 +551,8 @@ mod tests {
 
     /// Returns a stopped rollout that started with `rollback`, and has applied its plan in `job`.
     fn stopped(job: JobId, mut rollback: Rollback) -> StoppedRollout {
-        StoppedRollout { jobs: vec![job], earlier_runs: rollback.replaced.take_groups() }
+        let earlier_runs = rollback.replaced.take_groups();
+        StoppedRollout { jobs: vec![job], earlier_runs, confirmed: Default::default() }
     }
 
     fn rollback(change: &Change, hosts: &[Host]) -> Rollback {

@@ -15,12 +15,13 @@ use saltern_model::rollout::{
     StopReason, WaveStatus,
 };
 use saltern_store::command::{
-    AccessCommand, Applied, FreezeAction, FreezeCommand, JobCommand, KeyCommand,
+    AccessCommand, Applied, FreezeAction, FreezeCommand, JobCommand, KeyCommand, MinionCommand,
 };
 use saltern_wire::files::{Environment, ObjectId, Source, SourceKind, TreeKind};
 use saltern_wire::health_check::{HEALTH_KEYWORD, HEALTH_TAG, UNCHECKED_KEY};
 use saltern_wire::id::TokenId;
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnPart};
+use saltern_wire::last_good::{GoodRun, LastGood};
 use saltern_wire::plan::PlanId;
 use saltern_wire::runner::RunnerCall;
 use saltern_wire::undo::{
@@ -718,6 +719,35 @@ async fn a_failure_after_the_soak_rolls_the_changed_minions_back_under_a_new_lea
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_run_of_a_killed_rollout_is_good_once_its_plan_has_been_rolled_out_successfully() {
+    let fleet = Fleet::new().await;
+    let killed = fleet.start(json!({})).await;
+    let job = Some(killed.job().jid);
+    killed.answer(1, true);
+    killed.control(RolloutControl::Kill).unwrap();
+    killed.control(RolloutControl::Unfreeze).unwrap();
+
+    // The minion applies the plan only once, so its good run keeps the first job.
+    let sls = [("base".to_owned(), "app".to_owned())];
+    let good = GoodRun::at(&killed.job().revisions.unwrap(), sls, &[]).unwrap();
+    let runs = vec![GoodRun { job, is_by_rollout: true, ..good }];
+    let reported = LastGood { runs, ..LastGood::default() };
+    let report = MinionCommand::LastGood { minion: Ordinal(1), record: reported, replaces: 0 };
+    fleet.apply(Command::Minion(report)).unwrap();
+    fleet.start(json!({ "waves": ["100%"] })).await.finish_wave().await;
+
+    publish(&fleet.world, 3);
+    let plan = make_plan(&fleet.world, 201, &[]).await;
+    let change = json!({ "result": null, "changes": {}, "__sls__": "app" });
+    record(&fleet.world, plan.jid, 1, true, json!({ "file_|-a_|-a_|-managed": change }));
+    let next = fleet.start(json!({ "plan": plan })).await;
+
+    let steps = next.tables().rollout_record(next.id).unwrap().spec.back_to;
+    let commits: Vec<_> = steps.iter().map(|step| step.files[&Environment::base()]).collect();
+    assert_eq!(commits, [commit(2)]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_rollback_that_breaks_healthy_minions_stops_too() {
     let fleet = Fleet::new().await;
     let run = fleet.start(json!({ "waves": ["100%"], "back_to": "0101" })).await;
@@ -1263,7 +1293,7 @@ async fn minions_that_are_cut_off_keep_their_places_for_the_period_and_report_th
 async fn an_attached_host_is_named_as_unguarded_before_and_after_the_start() {
     let fleet = Fleet::new().await;
     let grains = Map::from_iter([(ATTACHED_GRAIN.to_owned(), json!(true))]);
-    let facts = saltern_store::command::MinionCommand::Facts {
+    let facts = MinionCommand::Facts {
         minion: web(3),
         incarnation: 1,
         version: "0.1.0".into(),
