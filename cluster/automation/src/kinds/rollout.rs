@@ -25,8 +25,9 @@ use saltern_model::rollout::{Rollout, RolloutAction};
 use saltern_store::view::MasterTurn;
 use saltern_wire::patch::{REBOOT, REBOOT_TIMEOUT_DEFAULT, REBOOT_TIMEOUT_KEY, REBOOT_TIMEOUT_MAX};
 use saltern_wire::runner::RunnerCall;
+use saltern_wire::sensitive::SensitiveError;
 use saltern_wire::state_run::StateStatus;
-use saltern_wire::{JobId, LogIndex, Map, Ordinal};
+use saltern_wire::{JobId, LogIndex, Map, Ordinal, Value};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::Duration;
@@ -105,9 +106,7 @@ impl Kind for RolloutKind {
             (None, Stage::Due(purpose)) => {
                 open_job(context, workflow, &rollout, purpose, grant).await?
             }
-            (None, Stage::CheckingUrl) => {
-                Some(RolloutAction::UrlChecked(check_url(context, &rollout, &grant).await))
-            }
+            (None, Stage::CheckingUrl) => Some(check_url(context, &rollout, &grant).await?),
             (None, Stage::AwaitingApproval | Stage::Ended(_)) => None,
         };
         if let Some(action) = action {
@@ -327,14 +326,30 @@ async fn open_job(
     }
 }
 
-/// Requests the URL of the rollout's check. Repeating a `GET` is harmless, so it needs no claim.
+/// Returns the step that reports the check of the rollout's URL. A URL that no master can open says
+/// nothing about the change, so it ends the rollout without a rollback.
 ///
-/// Fails with the last error unless one of the attempts gets a status below 300.
-async fn check_url(context: &Context, rollout: &Rollout, grant: &Grant) -> Result<(), String> {
+/// Fails if this master lacks the key for the URL at the moment.
+async fn check_url(
+    context: &Context,
+    rollout: &Rollout,
+    grant: &Grant,
+) -> Result<RolloutAction, Blocked> {
     let url = match &rollout.spec.sealed_url {
-        Some(sealed) => sealed.open(context.jobs.keys()).map_err(|error| error.to_string())?,
+        Some(sealed) => match sealed.open(context.jobs.keys()) {
+            Ok(url) => url,
+            Err(SensitiveError::NoKey(cause)) => return Err(Blocked(cause)),
+            Err(error) => return Ok(RolloutAction::Fail(error.to_string())),
+        },
         None => rollout.spec.request.check_url.clone().unwrap_or_default().into(),
     };
+    Ok(RolloutAction::UrlChecked(request_url(context, url, grant).await))
+}
+
+/// Requests `url`. Repeating a `GET` is harmless, so it needs no claim.
+///
+/// Fails with the last error unless one of the attempts gets a status below 300.
+async fn request_url(context: &Context, url: Value, grant: &Grant) -> Result<(), String> {
     let call = RunnerCall {
         function: "http.query".into(),
         arguments: vec![url],

@@ -776,6 +776,25 @@ async fn a_failing_url_stops_the_rollout_and_its_path_is_not_shown() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_url_that_cannot_be_decrypted_stops_the_rollout_without_a_rollback() {
+    let mut fleet = Fleet::new().await;
+    let options = json!({ "check_url": "https://me:pw@shop.test/health", "back_to": "0101" });
+    let id = fleet.start(options).await.id;
+    Run { fleet: &fleet, id }.finish_job().await;
+
+    let other_key = Arc::new(Identity::from_seed([99; 32]));
+    let jobs = Jobs::signing_with(fleet.world.replica.replica(), CLUSTER, other_key);
+    fleet.world.jobs = Arc::new(jobs);
+    (fleet.driver, fleet.presence) = lead(&fleet.world);
+    let run = Run { fleet: &fleet, id };
+    run.finish_job().await;
+    fleet.pass(5).await;
+
+    assert_eq!(run.status(), RolloutStatus::Stopped);
+    assert!(matches!(run.reason(), StopReason::Error(_)), "{:?}", run.reason());
+}
+
+#[tokio::test(start_paused = true)]
 async fn absent_and_frozen_minions_cost_nothing_and_never_stand_for_the_first_wave() {
     let fleet = Fleet::new().await;
     let run = fleet.start(json!({ "waves": ["1", "100%"], "timeout_ms": 3000 })).await;
