@@ -933,8 +933,9 @@ async fn a_connected_minion_stalls_a_rollout_after_two_hours_unless_its_time_lim
 async fn operators_pause_resume_kill_and_unfreeze_a_rollout() {
     let fleet = Fleet::new().await;
     let run = fleet.start(json!({ "waves": ["100%"], "back_to": "0101" })).await;
-    run.control(RolloutControl::Pause).unwrap();
     run.answer(1, true);
+    assert_eq!(run.offered(), [2]);
+    run.control(RolloutControl::Pause).unwrap();
     fleet.pass(2).await;
     assert_eq!((run.status(), run.offered()), (RolloutStatus::Paused, Vec::new()));
 

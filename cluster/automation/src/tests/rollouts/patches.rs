@@ -126,8 +126,8 @@ async fn healthy_voters_during_a_pause_or_a_closed_window_count_for_nothing_afte
     fleet.pass_until(1).await;
     let run = fleet.start(options).await;
 
-    run.control(RolloutControl::Pause).unwrap();
     run.answer(1, true);
+    run.control(RolloutControl::Pause).unwrap();
     assert!(matches!(run.held_back_by().await, RolloutWait::Resume { .. }));
     fleet.pass_until(45).await;
     run.control(RolloutControl::Resume).unwrap();

@@ -308,6 +308,11 @@ pub(super) fn apply_control(
     // An operator who pauses the rollout again takes over an indirect pause.
     if control == RolloutControl::Pause {
         rollout.is_paused_indirectly = false;
+
+        // A minion that is busy or reconnecting could take its turn much later.
+        if let Some(job) = rollout.current_job().filter(|job| job.purpose != JobPurpose::Check) {
+            batch::withdraw_offers(tx, job.jid);
+        }
     }
 
     match control {
