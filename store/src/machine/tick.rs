@@ -60,9 +60,8 @@ pub(super) fn tick(tx: &mut Transaction<'_>) -> Result<Reply, ApplyError> {
         // A timer is due once the delay of its kind has passed since its time. Its `subject`
         // identifies what it is for, such as a job.
         let Some(cutoff) = retention_cutoff(tx, expiry_delay(tx.index, kind)) else { continue };
-        for (time, subject) in
-            timeline::upto(&tx.overlay, &tx.overlay.horizons, kind, cutoff, due_max(kind))?
-        {
+        let due = timeline::upto(&tx.overlay, &tx.overlay.horizons, kind, cutoff, due_max(kind))?;
+        for (time, subject) in super::automation::workflow::retain_awaited(tx, kind, due)? {
             if tx.must_defer_parts() {
                 break;
             }

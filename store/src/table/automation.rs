@@ -290,6 +290,11 @@ pub(crate) fn put_result(
     put_history(overlay, head, result_key(jid), row)
 }
 
+/// Returns the encoded id of the runner call if `key_subject` is the subject of a result.
+pub(crate) fn call_of_result(key_subject: &[u8]) -> Option<&[u8]> {
+    key_subject.strip_prefix(&[RESULT])
+}
+
 /// Deletes the record or result whose row has the subject `key_subject`. The caller stores `head`.
 pub(crate) fn delete_history(
     overlay: &mut Overlay,

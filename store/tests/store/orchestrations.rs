@@ -179,6 +179,32 @@ fn jobs_are_retained_while_their_orchestration_is_open_and_its_record_as_long_as
 }
 
 #[test]
+fn the_result_and_the_record_of_a_call_are_retained_while_its_step_waits() {
+    let mut replica = replica(&TestStorage::memory());
+    replica.run(set_setting("keep_jobs_seconds", json!(3600))).unwrap();
+    let (jid, started) = start_as(&mut replica, "ann");
+    started.unwrap();
+
+    let child = JobId::mint(replica.now, 3);
+    let call = RunnerCall { function: "state.orchestrate".into(), ..RunnerCall::default() };
+    let mut change = first_change(&job(replica.now, 1, &[1], 60_000));
+    change.steps[0].record.wait = Some(Wait::Runners(vec![(child, call.function.clone())]));
+    let action = Action::Runner(Box::new(RunnerAction { jid: child, call, work: start_work() }));
+    change.steps[0].actions = vec![(child, action)];
+    let version = replica.tables.workflows()[0].version;
+    replica.run(step_command(jid, version, change)).unwrap();
+
+    for (ended, is_retained) in [(child, true), (jid, false)] {
+        replica.run(Command::Job(JobCommand::End { jid: ended, by: "bob".into() })).unwrap();
+        replica.advance_seconds(3 * 3600);
+        replica.run(Command::Tick).unwrap();
+
+        assert_eq!(replica.tables.runner_result(&child).unwrap().is_some(), is_retained);
+        assert_eq!(replica.tables.orchestration(child).unwrap().is_some(), is_retained);
+    }
+}
+
+#[test]
 fn a_step_whose_revision_is_lost_fails_instead_of_waiting_for_ever() {
     let mut replica = replica(&TestStorage::memory());
     let (jid, started) = start_as(&mut replica, "ann");

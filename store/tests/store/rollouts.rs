@@ -422,6 +422,24 @@ fn the_records_of_rollouts_are_bounded() {
 }
 
 #[test]
+fn the_record_of_a_rollout_stays_while_a_minion_runs_its_job() {
+    let storage = TestStorage::memory();
+    let (mut scene, jid) = Scene::applying(&storage, &[1], 1, &[]);
+    scene.replica.run(set_setting("keep_jobs_seconds", json!(60))).unwrap();
+    scene.replica.run(accept_job(jid, 1)).unwrap();
+    scene.replica.run(control(scene.id, RolloutControl::Kill)).unwrap();
+    scene.replica.run(control(scene.id, RolloutControl::Unfreeze)).unwrap();
+
+    scene.replica.advance_seconds(120);
+    scene.replica.run(Command::Tick).unwrap();
+    assert_eq!(scene.replica.tables.rollout_status(scene.id), Some(RolloutStatus::Killed));
+
+    scene.replica.run(record_return(1, return_parts(jid, &outcome("yes", true)))).unwrap();
+    scene.replica.run(Command::Tick).unwrap();
+    assert_eq!(scene.replica.tables.rollout_status(scene.id), None);
+}
+
+#[test]
 fn the_results_of_ten_thousand_minions_do_not_rewrite_the_record() {
     let storage = TestStorage::memory();
     let mut scene = Scene::new(&storage, &[1]);

@@ -1,7 +1,8 @@
 //! The history of automations: a record for each reaction, and a result for each runner call.
 //!
 //! The history is retained for as long as events, and is limited in size. It only informs operators
-//! and allows retries. The cursor, not the history, keeps a reaction from being repeated.
+//! and allows retries. The cursor, not the history, keeps a reaction from being repeated. A
+//! result for which a step of an orchestration still waits is never deleted.
 
 use crate::command::CommandError;
 use crate::error::StoreError;
@@ -71,7 +72,7 @@ pub(super) fn store_head(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
     let bytes_max = tx.index.settings.keep_events_bytes / HISTORY_SHARE;
     if tx.index.automations.head.history_bytes > bytes_max {
         let oldest = timeline::first(&tx.overlay, &tx.overlay.horizons, kind, EVICTIONS_MAX)?;
-        for (time, subject) in oldest {
+        for (time, subject) in super::workflow::retain_awaited(tx, kind, oldest)? {
             // The rows of the current command stay, because a caller may be waiting for them.
             if tx.index.automations.head.history_bytes <= bytes_max || time == tx.time {
                 break;

@@ -17,6 +17,7 @@ use crate::command::Effect;
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::machine::{ApplyError, Transaction, batch, files, freeze, names, open_work};
+use crate::table::absent_if_bad;
 use crate::table::orchestration as table;
 use crate::table::overlay::Read;
 use saltern_model::access::{Actor, Grant};
@@ -203,6 +204,22 @@ fn postpone_waits_of(
     table::put_record(&mut tx.overlay, &record);
     workflow::touch(tx, workflow);
     Ok(())
+}
+
+/// Returns the ids of the runner calls, orchestrations and rollouts for which steps are waiting.
+pub(super) fn awaited_calls(tx: &Transaction<'_>) -> Result<BTreeSet<JobId>, StoreError> {
+    let mut awaited = BTreeSet::new();
+    for open in workflow::all(tx.index).filter(|each| each.kind == WorkflowKind::Orchestration) {
+        // An orchestration with a bad row could not use the result.
+        let record = absent_if_bad(table::record(&tx.overlay, open.jid))?;
+        for position in record.into_iter().flat_map(|record| record.running) {
+            let stored = absent_if_bad(table::get::<StepRecord>(&tx.overlay, open.jid, position))?;
+            if let Some(Wait::Runners(calls)) = stored.and_then(|stored| stored.wait) {
+                awaited.extend(calls.into_iter().map(|(jid, _)| jid));
+            }
+        }
+    }
+    Ok(awaited)
 }
 
 /// Returns the commits of files and pillar in `revisions`.

@@ -8,7 +8,8 @@
 //! # Invariants
 //!
 //! - Every action is checked against the permissions that the starter has at that log entry.
-//! - While a workflow is open, its jobs, its plan and its revisions are retained.
+//! - While a workflow is open, its jobs, its plan and its revisions are retained. So are the
+//!   results and records of the calls for which its steps wait.
 //! - A workflow's row is woken whenever a minion finishes one of its jobs.
 
 use super::{history, orchestration, rollout, runner, shares, step};
@@ -460,6 +461,34 @@ pub(in crate::machine) fn retain_jobs(
         }
     }
     Ok(expired)
+}
+
+/// Removes the timers from `due`, which are of this `kind`, that would delete the result or the
+/// record of a call for which a step still waits, and starts another period for them.
+pub(in crate::machine) fn retain_awaited(
+    tx: &mut Transaction<'_>,
+    kind: TimerKind,
+    mut due: Vec<(LogicalTime, Vec<u8>)>,
+) -> Result<Vec<(LogicalTime, Vec<u8>)>, StoreError> {
+    let call_of = |subject: &[u8]| {
+        let jid = if kind == TimerKind::Reaction {
+            table::automation::call_of_result(subject)
+        } else {
+            (kind == TimerKind::Workflow).then_some(subject)
+        };
+        job::parse_jid(jid?).ok()
+    };
+    if due.iter().all(|(_, subject)| call_of(subject).is_none()) {
+        return Ok(due);
+    }
+
+    let awaited = orchestration::awaited_calls(tx)?;
+    let is_awaited = |subject: &[u8]| call_of(subject).is_some_and(|jid| awaited.contains(&jid));
+    for (time, subject) in due.extract_if(.., |(_, subject)| is_awaited(subject)) {
+        timeline::delete(&mut tx.overlay, kind, time, &subject);
+        timeline::put(&mut tx.overlay, kind, tx.time, &subject);
+    }
+    Ok(due)
 }
 
 /// Refuses a job that asks minions to kill a workflow. No minion knows that id, so the job would

@@ -83,7 +83,7 @@ pub(super) fn start(
     if !is_consistent {
         return Err(RolloutRefusal::MalformedWaves { rollout: spec.id }.into());
     }
-    let evicted = record_to_evict(tx.index)?;
+    let evicted = record_to_evict(tx)?;
 
     let revisions =
         spec.revisions.files.values().chain(spec.revisions.pillar.values()).copied().collect();
@@ -223,16 +223,29 @@ pub(crate) fn may_control(
 }
 
 /// Returns the oldest record that a new rollout may replace, or `None` if there is room anyway.
-fn record_to_evict(index: &Index) -> Result<Option<JobId>, CommandError> {
-    let rollouts = &index.automations.rollouts;
+fn record_to_evict(tx: &Transaction<'_>) -> Result<Option<JobId>, ApplyError> {
+    let rollouts = &tx.index.automations.rollouts;
     if rollouts.len() < ROLLOUTS_MAX {
         return Ok(None);
     }
 
-    let oldest = rollouts.values().find(|rollout| is_history(index, rollout));
-    oldest
-        .map(|rollout| Some(rollout.spec.id))
-        .ok_or(CommandError::Rollout(RolloutRefusal::TooMany { max: ROLLOUTS_MAX }))
+    let history = rollouts.values().filter(|rollout| is_history(tx.index, rollout));
+    match unneeded(tx, history.collect())?.first() {
+        Some(oldest) => Ok(Some(*oldest)),
+        None => Err(RolloutRefusal::TooMany { max: ROLLOUTS_MAX }.into()),
+    }
+}
+
+/// Returns the ids of those `ended` rollouts whose records may be deleted. The budget needs a
+/// record while a job of it is open, and an orchestration until it has read the result.
+fn unneeded(tx: &Transaction<'_>, mut ended: Vec<&Rollout>) -> Result<Vec<JobId>, StoreError> {
+    ended.retain(|rollout| !rollout.jobs.iter().any(|job| tx.index.open.contains_key(&job.jid)));
+    if ended.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let awaited = super::orchestration::awaited_calls(tx)?;
+    Ok(ended.iter().map(|rollout| rollout.spec.id).filter(|id| !awaited.contains(id)).collect())
 }
 
 /// Returns the commits that rollbacks go back to. Those of a rollout that has stopped stay usable
@@ -484,14 +497,14 @@ pub(in crate::machine) fn postpone_deadlines(tx: &mut Transaction<'_>, clock: &C
 pub(in crate::machine) fn tick(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
     let retention = Duration::from_secs(tx.index.settings.keep_jobs_seconds);
     let mut expired = Vec::new();
-    for (id, rollout) in &tx.index.automations.rollouts {
+    for rollout in tx.index.automations.rollouts.values() {
         let last_change = tx.index.clock.real_time(rollout.unfrozen.unwrap_or(rollout.since));
         if is_history(tx.index, rollout) && tx.time.since(last_change) > retention {
-            expired.push(*id);
+            expired.push(rollout);
         }
     }
 
-    for id in expired {
+    for id in unneeded(tx, expired)? {
         table::rollout::delete(&mut tx.overlay, &mut tx.index.automations.rollouts, id);
     }
     advance_all(tx)
