@@ -327,10 +327,10 @@ fn fuzz_mesh_message() {
         congestion_refusal: None,
         boot: 1,
         sequence: 2,
-        whole: true,
+        is_full_list: true,
         attached: vec![attachment],
         departed: Vec::new(),
-        room: Default::default(),
+        attach_capacity: Default::default(),
     };
 
     let chunk =

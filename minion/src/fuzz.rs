@@ -198,9 +198,8 @@ fn decodes_and_round_trips<T: Encoded + PartialEq + std::fmt::Debug>(bytes: &[u8
     true
 }
 
-/// Fuzzes the readers of the small files in a minion's data directory. On disk, the incarnation
-/// record is named `born` and the master list `directory`. The fuzz target returns whether its
-/// input was valid as any of these files.
+/// Fuzzes the readers of the small files in a minion's data directory. The fuzz target returns
+/// whether its input was valid as any of these files.
 #[test]
 fn fuzz_dir_files() {
     // Save one valid example of each file in the data directory as a seed input.
@@ -229,7 +228,7 @@ fn fuzz_dir_files() {
         ca: testing::ca().public_key(),
         master_list: testing::master_list(3, 1, &[1, 2]),
     };
-    saltern_wire::keep!("dir_files", "born", encode(&IncarnationRecord { incarnation: 7 }));
+    saltern_wire::keep!("dir_files", "incarnation", encode(&IncarnationRecord { incarnation: 7 }));
     saltern_wire::keep!("dir_files", "facts", encode(&ReportedFacts::default()));
     saltern_wire::keep!(
         "dir_files",
@@ -237,12 +236,12 @@ fn fuzz_dir_files() {
         encode(&MineFile { reserved: 9, names: ["a".into()].into() })
     );
     saltern_wire::keep!("dir_files", "started", encode(&spec));
-    saltern_wire::keep!("dir_files", "directory", encode(&master_list));
+    saltern_wire::keep!("dir_files", "master_list", encode(&master_list));
 
     // Read the same arbitrary bytes as each kind of file. No reader may panic.
     saltern_wire::fuzz!("dir_files", |bytes: &[u8]| {
         let disk = Arc::new(MemoryDisk::default());
-        for name in ["born", "facts", "directory", "grains"] {
+        for name in ["incarnation", "facts", "master_list", "grains"] {
             disk.replace(&Path::new("/data").join(name), bytes).expect("written");
         }
         let dir = MinionDataDir::at(disk, "/data");

@@ -383,13 +383,11 @@ pub enum JobCommand {
     },
     /// Opens a batch job, which runs on a limited number of minions at a time. The state machine
     /// decides which minions run it next.
-    #[serde(rename = "Roll")]
     OpenBatch {
         /// The job, signed by the master that received it. Its time to live covers the run on all
         /// minions.
         job: Signed<Job>,
         /// The batch size and the other rules for how the job advances through its minions.
-        #[serde(rename = "rolling")]
         policy: BatchPolicy,
     },
     /// Pauses a batch job, so that no further minion starts it, or resumes the job. Repeating the
@@ -461,7 +459,6 @@ pub struct MineAffirmation {
 pub enum MasterCommand {
     /// Creates the cluster. It is the first command in the log, and is refused if a cluster already
     /// exists.
-    #[serde(rename = "Found")]
     Bootstrap {
         /// The id of the new cluster.
         cluster: ClusterId,
@@ -474,7 +471,6 @@ pub enum MasterCommand {
         /// The CA's X.509 certificate, in PEM format.
         ca_certificate_pem: String,
         /// The initial master list. It contains only the first master, whose id is 1.
-        #[serde(rename = "directory")]
         master_list: Signed<MasterList>,
         /// The initial replicated settings, taken from the first master's YAML configuration.
         settings: Box<Settings>,
@@ -515,15 +511,12 @@ pub enum MasterCommand {
     /// race then builds its list again.
     Plan {
         /// The new master list.
-        #[serde(rename = "directory")]
         master_list: MasterList,
     },
     /// Installs a new master list that is signed with the CA's key. Refused unless it has the
     /// stored list's cluster generation, and a version that is exactly one higher.
-    #[serde(rename = "Directory")]
     MasterList {
         /// The new master list.
-        #[serde(rename = "directory")]
         master_list: Signed<MasterList>,
     },
     /// Assigns a new id to a listed master that lost its data and has proved its identity. A
@@ -533,7 +526,7 @@ pub enum MasterCommand {
     /// master.
     Rejoin {
         /// The master's previous id.
-        gone: MasterId,
+        former_id: MasterId,
         /// The master's name.
         name: String,
         /// The master's new public key.
@@ -545,7 +538,6 @@ pub enum MasterCommand {
     /// Open jobs are cancelled, and join tokens and all other masters are removed. Keys, minions,
     /// jobs, returns and mine values are retained. The master writes this command into its log
     /// itself, next to the membership entry that makes it the only voter.
-    #[serde(rename = "Refound")]
     ForceNewCluster {
         /// The cluster's id from now on. It is unchanged after a recovery, and new after a restore.
         cluster: ClusterId,
@@ -563,7 +555,6 @@ pub enum MasterCommand {
         level: u32,
         /// The new master list, which contains only this master and has a higher generation. It
         /// also names the clusters that this one succeeds.
-        #[serde(rename = "directory")]
         master_list: Signed<MasterList>,
     },
 }

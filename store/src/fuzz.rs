@@ -54,7 +54,7 @@ fn fuzz_log_record() {
         "job_open",
         "job_record",
         "key_accept",
-        "master_found",
+        "master_bootstrap",
         "minion_facts",
         "mine_report",
         "settings_set",

@@ -142,7 +142,6 @@ pub struct JoinGrant {
     /// hexadecimal digits.
     pub state_secret: String,
     /// The master list, which already includes the new master.
-    #[serde(rename = "directory")]
     pub master_list: Signed<MasterList>,
     /// The cluster's feature level. The new master stops joining if its build does not support this
     /// level.

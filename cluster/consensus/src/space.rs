@@ -198,7 +198,6 @@ pub struct DiskSpace {
     /// The name of the master.
     pub name: String,
     /// The path of the master's data directory, for display.
-    #[serde(rename = "folder")]
     pub dir: String,
     /// The space available to the user that runs the master, in bytes.
     pub free_bytes: u64,

@@ -165,11 +165,11 @@ async fn probe(consensus: &Consensus, credentials: &Credentials, id: MasterId) {
             version,
             applied,
             time,
-            room,
+            disk_space,
             level,
-            checks,
+            state_hashes,
             latencies,
-            runs,
+            profile,
             secret,
             lost_share,
             configured: _,
@@ -190,14 +190,14 @@ async fn probe(consensus: &Consensus, credentials: &Credentials, id: MasterId) {
                 applied: Some(applied.0),
                 clock_offset_us: Some(i128::from(wall_unix_micros) - responded_at_us),
                 time,
-                disk_space: room.map(|room| *room),
+                disk_space: disk_space.map(|space| *space),
                 level: Some(level),
-                checks: checks
+                checks: state_hashes
                     .into_iter()
                     .map(|(index, hash)| HashSample { index, hash })
                     .collect(),
                 latencies,
-                profile: runs,
+                profile,
                 secret,
             }
         }

@@ -243,19 +243,18 @@ impl MeshService for MasterService {
                 Response::Proposed(consensus.propose_as_leader(proposal, lane, timeout).await)
             }
             Request::ReadIndex => Response::ReadIndex(consensus.read_index_as_leader().await),
-            // A periodic health check. `room` is the disk space, and `runs` is the set of Raft
-            // timeouts in use.
+            // A periodic health check.
             Request::Probe => Response::Probe {
                 wall_unix_micros: consensus.clock().wall_unix_micros(),
                 sessions: presence.sessions_of(consensus.id()).unwrap_or(0),
                 version: env!("CARGO_PKG_VERSION").into(),
                 applied: consensus.revision(),
                 time: consensus.group().leading().is_self.then(|| consensus.now()),
-                room: Some(Box::new(consensus.space().disk_space())),
+                disk_space: Some(Box::new(consensus.space().disk_space())),
                 level: consensus.level(),
-                checks: consensus.own_state_hashes(),
+                state_hashes: consensus.own_state_hashes(),
                 latencies: consensus.latencies().own(),
-                runs: consensus.profile(),
+                profile: consensus.profile(),
                 secret: consensus.own_secret_epoch(),
                 lost_share: consensus.signer().lost_share(consensus.id()),
                 configured: self.configured.clone(),

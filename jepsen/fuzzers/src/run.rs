@@ -117,7 +117,7 @@ fn prepare() -> anyhow::Result<(Disk, Names)> {
     let attach = json!({"Attach": {
         "version": "1.0",
         "incarnation": 1,
-        "directory": null,
+        "master_list": null,
         "facts_digest": encode::bytes(&[0; 32]),
         "level": saltern_wire::feature_level::LEVEL,
     }});

@@ -4,8 +4,8 @@
 //!   lock         locked by the one process that uses this directory
 //!   minion.key   the 32 secret bytes of the minion's identity key
 //!   minion_id    the ID under which the minion last ran, as text
-//!   born         the incarnation, generated when the directory was created
-//!   directory    the newest verified master list, with the CA key that verified it
+//!   incarnation  the incarnation, generated when the directory was created
+//!   master_list  the newest verified master list, with the CA key that verified it
 //!   masterless   a digest of the state and pillar settings, if the agent runs without masters
 //!   revocation   the ordinal of a key whose deletion `saltutil.revoke_auth` has promised
 //!   routes       which master answered at which address, if that differs from the master list
@@ -134,7 +134,6 @@ pub struct StoredMasterList {
     /// The public key of the cluster's CA, whose fingerprint the minion has pinned.
     pub ca: PublicKey,
     /// The master list, signed by `ca`.
-    #[serde(rename = "directory")]
     pub master_list: Signed<MasterList>,
 }
 
@@ -297,7 +296,7 @@ impl MinionDataDir {
         clock: &dyn Clock,
         entropy: &dyn Entropy,
     ) -> Result<(IncarnationRecord, bool), DataDirError> {
-        match self.read_record::<IncarnationRecord>(&self.root.join("born"))? {
+        match self.read_record::<IncarnationRecord>(&self.root.join("incarnation"))? {
             Some(record) => Ok((record, false)),
             None => Ok((self.create_incarnation(None, clock, entropy)?, true)),
         }
@@ -321,7 +320,7 @@ impl MinionDataDir {
         let record = IncarnationRecord {
             incarnation: candidate.max(old.map_or(0, |old| old.incarnation + 1)),
         };
-        self.write(&self.root.join("born"), &encode(&record))?;
+        self.write(&self.root.join("incarnation"), &encode(&record))?;
         Ok(record)
     }
 
@@ -329,14 +328,14 @@ impl MinionDataDir {
     ///
     /// Fails if the file cannot be read or decoded.
     pub fn master_list(&self) -> Result<Option<StoredMasterList>, DataDirError> {
-        self.read_record(&self.root.join("directory"))
+        self.read_record(&self.root.join("master_list"))
     }
 
     /// Stores a master list, replacing the previous one.
     ///
     /// Fails if the file cannot be written.
     pub fn store_master_list(&self, stored: &StoredMasterList) -> Result<(), DataDirError> {
-        self.write(&self.root.join("directory"), &encode(stored))
+        self.write(&self.root.join("master_list"), &encode(stored))
     }
 
     /// Returns the record of the grains that were last reported to the masters, or the default if

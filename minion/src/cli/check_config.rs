@@ -90,7 +90,7 @@ fn data_dir_problems(dir: &MinionDataDir, config: &Config) -> Vec<String> {
     let errors = [
         key,
         dir.id().err().filter(|_| config.id_is_hostname),
-        dir.load_record::<IncarnationRecord>("born").err(),
+        dir.load_record::<IncarnationRecord>("incarnation").err(),
         dir.master_list().err(),
         DefinitionStore::open(dir.clone(), &config.schedule, &config.beacons, has_bridge).err(),
     ];

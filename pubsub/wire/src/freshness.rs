@@ -39,7 +39,6 @@ pub struct FreshnessStatement {
     /// The cluster that the master list belongs to.
     pub cluster: ClusterId,
     /// The generation and version of the master list that was current at the time of signing.
-    #[serde(rename = "directory")]
     pub master_list: (u64, u64),
     /// The root of the Merkle tree over the minions' nonces.
     #[serde(with = "serde_bytes")]

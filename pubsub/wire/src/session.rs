@@ -154,7 +154,6 @@ pub struct Attach {
     /// reinstalled.
     pub incarnation: u64,
     /// The generation and version of the newest master list that the minion has, if it has one.
-    #[serde(rename = "directory")]
     pub master_list: Option<(u64, u64)>,
     /// The BLAKE3 hash of the encoded grains that the minion last reported. It avoids sending
     /// unchanged grains again.
@@ -411,7 +410,6 @@ pub enum ToMinion {
     /// The status of the minion's key. It is sent first, and again whenever it changes.
     KeyStatus(KeyStatus),
     /// The newest master list. It is sent if the minion's list is older.
-    #[serde(rename = "Directory")]
     MasterList(Signed<MasterList>),
     /// The proof of which master list is the newest, signed by a majority of the masters. The list
     /// itself is sent first.

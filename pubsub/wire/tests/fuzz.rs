@@ -202,8 +202,8 @@ fn fuzz_certificate() {
 
 #[test]
 fn fuzz_master_list() {
-    keep!("directory", "one", check_fixture_and_encode("directory", &master_list()));
-    fuzz!("directory", decodes_and_round_trips::<MasterList>);
+    keep!("master_list", "one", check_fixture_and_encode("master_list", &master_list()));
+    fuzz!("master_list", decodes_and_round_trips::<MasterList>);
 }
 
 /// Fuzzes the decoder of the messages that a minion sends to a master. `keep!(target, name, bytes)`
@@ -331,7 +331,7 @@ fn fuzz_to_minion() {
     // Check each kind of message against its fixture, and offer it to the corpus.
     for (name, message) in [
         ("standing", ToMinion::KeyStatus(KeyStatus::Accepted { ordinal: Ordinal(4) })),
-        ("directory", ToMinion::MasterList(Signed::new(&master_list(), &master()))),
+        ("master_list", ToMinion::MasterList(Signed::new(&master_list(), &master()))),
         ("grant", ToMinion::Grant(grant)),
         ("rekey", ToMinion::Rekey(key(2))),
         ("offer", ToMinion::Offer(offer())),

@@ -42,7 +42,6 @@ pub struct BatchPolicy {
     pub failhard: bool,
     /// The time that a slot stays reserved for a minion that has not accepted the job yet, in
     /// milliseconds (at least 1). The job is no longer offered during the last 10 seconds.
-    #[serde(rename = "turn_ms")]
     pub slot_timeout_ms: u64,
     /// Whether a minion gets its slot only after all earlier ordered jobs of the same reactor rule
     /// have ended for that minion.
@@ -88,7 +87,6 @@ pub struct JobStatus {
     pub paused_by_cluster_at: Option<LogicalTime>,
     /// The reason why the job was stopped, if it was. No further minion will get a slot.
     #[serde(default)]
-    #[serde(rename = "ending")]
     pub end_reason: Option<EndReason>,
 }
 

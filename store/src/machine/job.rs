@@ -516,7 +516,7 @@ pub(super) fn close_if_done(tx: &mut Transaction<'_>, jid: JobId) -> Result<(), 
     let end = JobEndRow {
         done: tx.time,
         returned: open.returned,
-        ending: open.status.end_reason,
+        end_reason: open.status.end_reason,
         failed: open.failed.clone(),
     };
     job::put_end(&mut tx.overlay, jid, &end);

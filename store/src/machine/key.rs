@@ -439,7 +439,7 @@ fn assign_ordinal(tx: &mut Transaction<'_>, minion: &MinionId) -> Result<Ordinal
     tx.index.next_ordinal =
         next.ok_or_else(|| meta::bad_row(meta::NEXT_ORDINAL, "it has reached its maximum"))?;
     meta::put_number(&mut tx.overlay, meta::NEXT_ORDINAL, u64::from(tx.index.next_ordinal));
-    minion::put(&mut tx.overlay, ordinal, &MinionRow { minion: minion.clone(), numbered: tx.time });
+    minion::put(&mut tx.overlay, ordinal, &MinionRow { minion: minion.clone(), assigned: tx.time });
     tx.index.names.insert(ordinal, minion.clone());
     Ok(ordinal)
 }

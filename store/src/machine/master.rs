@@ -78,8 +78,10 @@ pub(super) fn apply(
         // `Plan` proposes the next master list, and `MasterList` installs it once it is signed.
         MasterCommand::Plan { master_list } => plan_master_list(tx, master_list),
         MasterCommand::MasterList { master_list } => replace_master_list(tx, master_list),
-        // A master that has lost its data replaces its former id, `gone`.
-        MasterCommand::Rejoin { gone, name, public_key } => rejoin(tx, *gone, name, *public_key),
+        // A master that has lost its data replaces its former id.
+        MasterCommand::Rejoin { former_id, name, public_key } => {
+            rejoin(tx, *former_id, name, *public_key)
+        }
         // Disaster recovery: a single master continues with the state, without the former masters.
         MasterCommand::ForceNewCluster {
             cluster,
@@ -117,7 +119,7 @@ fn bootstrap(
 
     let listed = verify_master_list(master_list, &row.public_key, row.cluster)?;
     let [first_master] = listed.masters.as_slice() else {
-        return Err(MasterRefusal::FoundedWithOthers { count: listed.masters.len() }.into());
+        return Err(MasterRefusal::BootstrappedWithOthers { count: listed.masters.len() }.into());
     };
 
     if first_master.id != FIRST_MASTER {

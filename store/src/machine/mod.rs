@@ -362,7 +362,7 @@ fn execute_command(tx: &mut Transaction<'_>, proposal: &Proposal) -> Result<Repl
 
 /// Rebuilds the response to a request that was already applied, from its stored `row`.
 fn stored_response(tx: &Transaction<'_>, row: RequestRow) -> Result<Applied, StoreError> {
-    match row.answer {
+    match row.response {
         StoredResponse::Whole(applied) => Ok(applied),
         StoredResponse::Opened(jid) => {
             let minions = job::targeted_minions(tx, jid)?
@@ -400,7 +400,7 @@ fn store_response(
     };
 
     let row = RequestRow {
-        answer: response,
+        response,
         revision: tx.log_index,
         digest: request.digest(),
         api_response: api_response.filter(|_| applied.is_ok()).cloned(),

@@ -32,7 +32,6 @@ pub(crate) struct JobRow {
     pub(crate) expected: RoaringBitmap,
     /// The job's batch policy, or `None` if the job goes to all its minions at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[serde(rename = "rolling")]
     pub(crate) batch_policy: Option<BatchPolicy>,
     /// The maintenance window outside of which a batch job offers no slot, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -76,7 +75,7 @@ impl Encoded for JobRow {
 /// has the default status.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JobStatusRow {
-    pub(crate) stand: JobStatus,
+    pub(crate) status: JobStatus,
 }
 
 impl Encoded for JobStatusRow {
@@ -93,7 +92,7 @@ pub(crate) struct JobEndRow {
     /// The reason why the job was ended early (a kill or `failhard`), or `None` if it ran its
     /// course.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) ending: Option<EndReason>,
+    pub(crate) end_reason: Option<EndReason>,
     /// The ordinals (numeric ids) of the minions whose return is a failure, including late returns.
     #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
     #[serde(with = "saltern_wire::job::bitmap")]
@@ -166,7 +165,7 @@ pub(crate) fn put_status(overlay: &mut Overlay, jid: JobId, status: JobStatus) {
     let row = if status == JobStatus::default() {
         Vec::new()
     } else {
-        saltern_wire::encode(&JobStatusRow { stand: status })
+        saltern_wire::encode(&JobStatusRow { status })
     };
     overlay.put(Table::OpenJobs, key(jid), row);
 }
@@ -179,7 +178,7 @@ pub(crate) fn parse_status(row_key: &[u8], row: &[u8]) -> Result<JobStatus, Stor
     if row.is_empty() {
         Ok(JobStatus::default())
     } else {
-        Ok(super::decode::<JobStatusRow>(Table::OpenJobs, row_key, row)?.stand)
+        Ok(super::decode::<JobStatusRow>(Table::OpenJobs, row_key, row)?.status)
     }
 }
 

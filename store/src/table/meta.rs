@@ -29,7 +29,7 @@ pub(crate) const CHAIN: &str = "chain";
 pub(crate) const CHECKS: &str = "checks";
 /// The name of the row that records where the periodic hashing of all rows (the scrub) continues:
 /// the index of a table and the next row key to read.
-pub(crate) const SCRUB: &str = "patrol";
+pub(crate) const SCRUB: &str = "scrub";
 /// The name of the row with the last applied Raft position, as the consensus layer encoded it.
 pub(crate) const POSITION: &str = "position";
 /// The name of the row with the last applied Raft membership, as the consensus layer encoded it.
@@ -56,7 +56,7 @@ pub(crate) const FAILED_STATES: &str = "failed_states";
 const SETTINGS: &str = "settings";
 const ACCESS_RULES: &str = "access_rules";
 const CA: &str = "ca";
-pub(crate) const MASTER_LIST: &str = "directory";
+pub(crate) const MASTER_LIST: &str = "master_list";
 const SECRETS: &str = "secrets";
 const AUDIT: &str = "audit";
 const CA_CUSTODY: &str = "ca_custody";

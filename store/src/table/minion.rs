@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct MinionRow {
     pub(crate) minion: MinionId,
     /// The logical time at which the ordinal was assigned.
-    pub(crate) numbered: LogicalTime,
+    pub(crate) assigned: LogicalTime,
 }
 
 impl Encoded for MinionRow {

@@ -23,7 +23,7 @@ pub(crate) enum StoredResponse {
 /// The stored response to a request, with the log index at which the request was applied.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct RequestRow {
-    pub(crate) answer: StoredResponse,
+    pub(crate) response: StoredResponse,
     /// The log index of the command that produced the response.
     pub(crate) revision: u64,
     /// The digest of the request ([`RequestId::digest`]), to detect the reuse of its id for a
@@ -51,7 +51,7 @@ pub(crate) fn get(read: &impl Read, request: RequestId) -> Result<Option<Request
     if let Some(row) = &mut stored
         && row.digest != request.digest()
     {
-        row.answer = StoredResponse::Whole(Err(CommandError::RequestIdReused));
+        row.response = StoredResponse::Whole(Err(CommandError::RequestIdReused));
         row.api_response = None;
     }
     Ok(stored)

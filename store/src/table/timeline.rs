@@ -122,13 +122,13 @@ impl TimerKind {
             Self::GivenUpRun => 17,
             Self::Reaction => 18,
             Self::PackageChanges => 19,
-            Self::Workflow => 27,
+            Self::Workflow => 20,
         }
     }
 }
 
 /// The highest code of a kind of timer.
-const CODE_MAX: usize = 27;
+const CODE_MAX: usize = 20;
 
 /// A lower bound on the time of the earliest timer, for each kind of timer.
 ///

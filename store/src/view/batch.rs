@@ -67,7 +67,7 @@ impl Tables {
     pub fn end_reason(&self, jid: &JobId) -> Result<Option<EndReason>, StoreError> {
         self.read_checked(|live| match live.index.open.get(jid) {
             Some(open) => Ok(open.status.end_reason),
-            None => Ok(job::get_end(&live.kv, *jid)?.and_then(|end| end.ending)),
+            None => Ok(job::get_end(&live.kv, *jid)?.and_then(|end| end.end_reason)),
         })
     }
 
@@ -82,7 +82,7 @@ impl Tables {
                 return Ok(open.is_killed() || is_dropped(&live.index, *jid, ordinal.0));
             }
             let end = job::get_end(&live.kv, *jid)?;
-            Ok(end.is_some_and(|end| end.ending == Some(EndReason::Killed)))
+            Ok(end.is_some_and(|end| end.end_reason == Some(EndReason::Killed)))
         })
     }
 
@@ -178,8 +178,8 @@ pub(super) fn batch_progress(
         return Ok(None);
     }
 
-    let ending = job::get_end(kv, jid)?.and_then(|end| end.ending);
+    let end_reason = job::get_end(kv, jid)?.and_then(|end| end.end_reason);
     let slots = cast::saturating::<u32>(policy.size.slot_count(row.expected.len()));
-    let status = JobStatus::unpaused(ending);
+    let status = JobStatus::unpaused(end_reason);
     Ok(Some(BatchView { policy, slots, held: 0, running: 0, cooling_down: 0, status }))
 }

@@ -254,7 +254,7 @@ impl Tables {
     ) -> Result<Option<(LogIndex, Applied)>, StoreError> {
         self.read_checked(|live| {
             let Some(row) = request::get(&live.kv, request)? else { return Ok(None) };
-            let applied = match row.answer {
+            let applied = match row.response {
                 StoredResponse::Whole(applied) => applied,
                 StoredResponse::Opened(jid) => {
                     let expected =

@@ -364,7 +364,7 @@ fn a_master_list_whose_signed_content_does_not_decode_is_a_bad_row() {
     enrolled_replica(&storage).tables.flush().unwrap();
 
     // Rename a required field inside the signed bytes. The row around them still decodes.
-    let key = keys(&storage, Table::Meta).into_iter().find(|key| key.ends_with(b"directory"));
+    let key = keys(&storage, Table::Meta).into_iter().find(|key| key.ends_with(b"master_list"));
     let key = key.unwrap();
     let kv = storage.engine.open_state(&storage.dir("state/state-1")).unwrap();
     let mut value = kv.get(Table::Meta, &key).unwrap().unwrap();

@@ -58,7 +58,7 @@ pub fn sample_commands() -> Vec<(&'static str, Command)> {
         ("job_deliver", deliver(jid, 1, 2)),
         ("mine_report", report_mine(2, "network.ip_addrs", Some(json!(["10.0.0.2"])), (7, 3))),
         ("mine_affirm", affirm(2, "network.ip_addrs", (7, 3), (7, 4))),
-        ("master_found", bootstrap_at(LEVEL)),
+        ("master_bootstrap", bootstrap_at(LEVEL)),
         (
             "master_token",
             Command::Master(MasterCommand::Token { secret_hash, ttl_ms: 3_600_000, uses: 2 }),
@@ -72,7 +72,7 @@ pub fn sample_commands() -> Vec<(&'static str, Command)> {
             }),
         ),
         (
-            "master_directory",
+            "master_list",
             Command::Master(MasterCommand::MasterList {
                 master_list: master_list(1, 2, &[(1, "alpha"), (2, "beta")]),
             }),
@@ -80,13 +80,13 @@ pub fn sample_commands() -> Vec<(&'static str, Command)> {
         (
             "master_rejoin",
             Command::Master(MasterCommand::Rejoin {
-                gone: MasterId(2),
+                former_id: MasterId(2),
                 name: "beta".into(),
                 public_key: public_key("beta", 1),
             }),
         ),
         (
-            "master_refound",
+            "master_force_new_cluster",
             Command::Master(MasterCommand::ForceNewCluster {
                 cluster: cluster(),
                 ca_certificate_pem: "-----BEGIN CERTIFICATE-----".into(),
@@ -309,10 +309,10 @@ fn populated(storage: &TestStorage) -> TestReplica {
 
     // Apply the sample commands, except those that would undo or repeat the others.
     let skipped = [
-        "master_found",
+        "master_bootstrap",
         "master_rejoin",
         "mine_affirm",
-        "master_refound",
+        "master_force_new_cluster",
         "job_deliver",
         "automation_cursors",
         "minion_scheduled_run",

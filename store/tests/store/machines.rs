@@ -117,7 +117,7 @@ pub fn sample_commands(opened: LogicalTime) -> Vec<(&'static str, Command)> {
         ("machine_stop", json!({"stop": ["a"]})),
         ("machine_query", json!("query")),
         ("machine_prune", json!({"prune": [id]})),
-        ("machine_adopt", json!({"record": [id]})),
+        ("machine_record", json!({"record": [id]})),
         ("machine_forget", json!({"forget": ["a"]})),
         ("machine_cancel", json!({"cancel": jid})),
     ];

@@ -393,10 +393,10 @@ impl ScriptRunner {
             // `rejoin OLD_ID NAME` gives a new id to a master that has lost its data.
             "rejoin" => {
                 let number = args.take_key("key").unwrap_or("0").parse()?;
-                let gone = MasterId(next_arg(args)?.parse()?);
+                let former_id = MasterId(next_arg(args)?.parse()?);
                 let name = next_arg(args)?;
                 let public_key = public_key(name, number);
-                Command::Master(MasterCommand::Rejoin { gone, name: name.into(), public_key })
+                Command::Master(MasterCommand::Rejoin { former_id, name: name.into(), public_key })
             }
             // A new master list of `ID=NAME` pairs. With `forged`, the CA has not signed it.
             "directory" => {

@@ -317,19 +317,19 @@ pub enum Response {
         time: Option<LogicalTime>,
         /// The free space on the master's disk.
         #[serde(default)]
-        room: Option<Box<DiskSpace>>,
+        disk_space: Option<Box<DiskSpace>>,
         /// The highest feature level that the master's build supports.
         level: u32,
         /// The `(log index, hash of the tables)` pairs for some of the master's newest entries,
         /// oldest first.
         #[serde(default)]
-        checks: Vec<(u64, u64)>,
+        state_hashes: Vec<(u64, u64)>,
         /// The latencies that the master measured to the other masters.
         #[serde(default)]
         latencies: Vec<Latency>,
         /// The master's Raft timing profile, or `None` if it uses a custom timing.
         #[serde(default)]
-        runs: Option<Profile>,
+        profile: Option<Profile>,
         /// The epoch of the current state secret, if the master holds that secret.
         #[serde(default)]
         secret: Option<u64>,

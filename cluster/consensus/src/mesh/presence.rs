@@ -49,14 +49,14 @@ pub struct PresenceUpdate {
     pub sequence: u64,
     /// Whether `attached` is the complete list. Otherwise this update is a delta to the earlier
     /// ones.
-    pub whole: bool,
+    pub is_full_list: bool,
     /// The minions that are connected to the sender.
     pub attached: Vec<AttachedMinion>,
     /// The minions that have disconnected from the sender.
     pub departed: Vec<Departure>,
     /// The sender's capacity for accepting more minion connections.
     #[serde(default)]
-    pub room: AttachCapacity,
+    pub attach_capacity: AttachCapacity,
     /// Why the sender's kernel refuses the configured `tcp_congestion`, if it does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub congestion_refusal: Option<String>,

@@ -155,7 +155,6 @@ struct MasterFile {
     zone: String,
     ca: PublicKey,
     certificate: Signed<Certificate>,
-    #[serde(rename = "directory")]
     master_list: Signed<MasterList>,
 }
 

@@ -169,7 +169,6 @@ pub enum Signable {
     /// The X.509 certificate of a master that is in the master list.
     Tls(MasterId),
     /// The planned master list with this generation and version.
-    #[serde(rename = "Directory")]
     MasterList(u64, u64),
     /// An attestation, for minions that request it, that the current master list is the newest one.
     Newest(FreshnessStatement),

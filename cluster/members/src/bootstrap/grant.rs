@@ -205,13 +205,13 @@ pub async fn issue(
     let name = joiner.name.clone();
     let public_key = joiner.public_key;
 
-    // `gone` is the former id of a master that rejoins after losing its data.
-    let (command, gone) = match *authorization {
+    // Only a master that rejoins after losing its data has a former id.
+    let (command, former_id) = match *authorization {
         JoinAuthorization::Token(secret_hash) => {
             (MasterCommand::Join { secret_hash, name, public_key }, None)
         }
-        JoinAuthorization::FormerMaster(gone) => {
-            (MasterCommand::Rejoin { gone, name, public_key }, Some(gone))
+        JoinAuthorization::FormerMaster(former_id) => {
+            (MasterCommand::Rejoin { former_id, name, public_key }, Some(former_id))
         }
     };
 
@@ -222,10 +222,10 @@ pub async fn issue(
         ProposeRequest::control(Command::Master(command)).with_id(request).on_behalf_of(actor);
     let joined = replica.propose(proposal).await?;
     let Reply::Joined { master } = joined.applied? else { return Err(request_id_reused()) };
-    let granted = admit(replica, credentials, joiner, gone, master, joined.revision).await?;
-    if let Some(gone) = gone {
+    let granted = admit(replica, credentials, joiner, former_id, master, joined.revision).await?;
+    if let Some(former_id) = former_id {
         tracing::warn!(
-            %gone,
+            %former_id,
             %master,
             name = joiner.name,
             "a master that lost its data is rejoining under a new id; no action is needed if \

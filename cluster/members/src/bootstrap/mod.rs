@@ -39,7 +39,7 @@ use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 /// The file that stores the bootstrap proposal from `init` until it has been committed.
-pub const BOOTSTRAP_FILE: &str = "founding.bin";
+pub const BOOTSTRAP_FILE: &str = "bootstrap.bin";
 
 /// The two ways to start a master, as printed by each command that prepares a data directory.
 pub(crate) const START_COMMANDS: &str = concat!(

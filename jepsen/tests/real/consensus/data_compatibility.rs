@@ -23,13 +23,6 @@ use std::process::Command;
 /// The file name of a release's archive.
 pub const ARCHIVE: &str = "cluster.tar.gz";
 
-/// Commands that a frozen archive lists, each with the command that prints the same data.
-const EQUIVALENT_COMMANDS: [(&str, &str); 3] = [
-    ("command list", "job saved list"),
-    ("reactor history deployed", "automation history deployed"),
-    ("mine get web-1 test.ping", "minion mine web-1 test.ping"),
-];
-
 /// The arguments of a `saltern` command, and the JSON that its output must contain.
 #[derive(Deserialize)]
 struct Expectation {
@@ -131,12 +124,10 @@ impl Fixture {
         ensure!(!expectations.is_empty(), "the fixture expects nothing for {stage:?}");
 
         for Expectation { command, output, .. } in expectations {
-            let equivalent = EQUIVALENT_COMMANDS.iter().find(|(listed, _)| *listed == command);
-            let command = equivalent.map_or(command.as_str(), |(_, equivalent)| *equivalent);
             Wait::here()
                 .until_ok(async || {
                     // A restore adds the record of its gap to the history of each rule.
-                    let mut actual = self.saltern(command)?;
+                    let mut actual = self.saltern(&command)?;
                     if let Some(records) = actual.as_array_mut() {
                         records.retain(|record| record["skipped"] != "gap");
                     }

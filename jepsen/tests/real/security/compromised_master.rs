@@ -140,10 +140,10 @@ impl Thief {
             congestion_refusal: None,
             boot: 1,
             sequence: 1,
-            whole: true,
+            is_full_list: true,
             attached: Vec::new(),
             departed: Vec::new(),
-            room: Default::default(),
+            attach_capacity: Default::default(),
         };
 
         // The proposals create a join token, begin a join, and try to install the thief's own state

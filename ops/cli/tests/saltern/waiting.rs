@@ -339,7 +339,8 @@ async fn commands_wait_through_a_restart_of_the_minion_and_through_a_reboot() {
 async fn a_batch_whose_masters_are_lost_says_so_and_ends() {
     let dir = tempfile::tempdir().expect("a directory");
     let batch = json!({
-        "event": "batch", "size": "1", "turn_ms": 60_000, "slots": 1, "held": 1, "running": 1,
+        "event": "batch", "size": "1", "slot_timeout_ms": 60_000, "slots": 1, "held": 1,
+        "running": 1,
         "cooling_down": 0,
     });
     let stream = move || Reply::Events(vec![batch.clone()], StreamEnding::Silence);

@@ -89,7 +89,6 @@ pub struct Keepalive {
     /// The cluster's logical time.
     pub time: LogicalTime,
     /// The (generation, version) of the newest master list.
-    #[serde(rename = "directory")]
     pub master_list: (u64, u64),
     /// Whether the master has been in contact with a majority of the masters within its lease
     /// period.

@@ -26,7 +26,6 @@ pub enum SourceKind {
     /// Pushed with `git push`.
     Push,
     /// A directory that was uploaded with `saltern files push`.
-    #[serde(rename = "folder", alias = "directory")]
     Directory,
     /// Read from `file_roots` or `pillar_roots`.
     Roots,

@@ -8,7 +8,7 @@ use crate::message::Message;
 use saltern_wire::cloud::{MachineSpec, NAME_LEN_MAX, NameError, is_host_name, parse_name};
 use saltern_wire::{JobId, LogicalTime, MinionId};
 use schemars::JsonSchema;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The maximum number of machines in one request. Each step of an operation stores all its tasks.
@@ -50,8 +50,7 @@ pub struct Apply {
 
 /// The work that an operation is asked to do.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(remote = "Self", rename_all = "snake_case")]
-#[schemars(rename = "MachineRequest")]
+#[serde(rename_all = "snake_case")]
 pub enum MachineRequest {
     /// Creates machines.
     Apply(Apply),
@@ -73,42 +72,6 @@ pub enum MachineRequest {
     /// Makes this running operation give up its tasks. Requests that are already on their way to a
     /// provider are completed. A second cancellation stops waiting for their results.
     Cancel(JobId),
-}
-
-/// The form of a [`MachineRequest`] in the log and on disk, where `Record` has another name than in
-/// the API.
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "MachineRequest", rename = "MachineRequest", rename_all = "snake_case")]
-enum StoredRequest {
-    Apply(Apply),
-    Destroy(Vec<MinionId>),
-    Start(Vec<MinionId>),
-    Stop(Vec<MinionId>),
-    Query,
-    Prune(Vec<MachineId>),
-    #[serde(rename = "adopt")]
-    Record(Vec<MachineId>),
-    Forget(Vec<MinionId>),
-    Cancel(JobId),
-}
-
-impl Serialize for MachineRequest {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if serializer.is_human_readable() {
-            // This calls the inherent function that `remote = "Self"` derives.
-            return Self::serialize(self, serializer);
-        }
-        StoredRequest::serialize(self, serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for MachineRequest {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        if deserializer.is_human_readable() {
-            return Self::deserialize(deserializer);
-        }
-        StoredRequest::deserialize(deserializer)
-    }
 }
 
 /// The reason why a [`MachineRequest`] is invalid.

@@ -72,7 +72,7 @@ pub enum MasterRefusal {
         "cannot initialise the cluster: the first master list has {count} masters instead of one; \
          this is a bug"
     )]
-    FoundedWithOthers { count: usize },
+    BootstrappedWithOthers { count: usize },
     #[error(
         "cannot initialise the cluster: the first master has id {master} instead of {expected}; \
          this is a bug"
@@ -166,7 +166,7 @@ impl MasterRefusal {
             Self::ListNotVerified
             | Self::PredecessorMissing { .. }
             | Self::RestoredWithOthers { .. }
-            | Self::FoundedWithOthers { .. }
+            | Self::BootstrappedWithOthers { .. }
             | Self::WrongFirstId { .. }
             | Self::ListOfOtherCluster { .. }
             | Self::Duplicate

@@ -297,7 +297,7 @@ pub struct Rollout {
     pub paused_by: Option<String>,
     /// Whether the pause comes from the freeze of an environment, or from an orchestration. Such a
     /// pause ends when the rollout stops, so that it can roll back.
-    #[serde(default, rename = "is_paused_by_freeze", skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_paused_indirectly: bool,
     /// The result of promoting the plan's staged revisions, if the rollout has succeeded with any.
     #[serde(default, skip_serializing_if = "Option::is_none")]

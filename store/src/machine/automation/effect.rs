@@ -225,7 +225,7 @@ pub(crate) fn of_job(read: &impl Read, jid: JobId) -> Result<Option<JobEffect>, 
         }
         Some(failure) => JobEffect::Failed(failure),
         None => match end {
-            Some(end) if end.ending == Some(EndReason::Killed) => JobEffect::Withdrawn,
+            Some(end) if end.end_reason == Some(EndReason::Killed) => JobEffect::Withdrawn,
             Some(_) => JobEffect::Incomplete,
             None => JobEffect::Running,
         },

@@ -379,15 +379,15 @@ impl PresenceTable {
         }
         peer.last_update_at = now;
         peer.has_reported = true;
-        peer.attach_capacity = update.room;
+        peer.attach_capacity = update.attach_capacity;
         peer.congestion_refusal = update.congestion_refusal;
 
-        // An update is either a full list (`whole`) or a delta. A delta is valid only directly
+        // An update is either a full list or a delta. A delta is valid only directly
         // after the previous update from the same run of the sender (`boot`).
         let is_in_sequence = peer
             .last_accepted
             .is_some_and(|(boot, last)| boot == update.boot && update.sequence == last + 1);
-        if !update.whole && !is_in_sequence {
+        if !update.is_full_list && !is_in_sequence {
             // Keep the peer's sessions as they are, until the full list corrects them.
             return (PresenceAck::Gap, change);
         }
@@ -397,7 +397,7 @@ impl PresenceTable {
         // A full list also implies that every minion missing from it has left. The exact time is
         // unknown, so use the newest attach time as an estimate.
         let mut departures = update.departed;
-        if update.whole {
+        if update.is_full_list {
             let listed: BTreeSet<&MinionId> =
                 update.attached.iter().map(|session| &session.minion).collect();
             let latest =
@@ -466,16 +466,16 @@ impl PresenceTable {
             .filter(|departure| !sessions.contains_key(&departure.minion))
             .collect();
 
-        // The update also says how many more minions can attach here (`room`).
-        let room = self.attach_capacity;
+        // The update also says how many more minions can attach here.
+        let attach_capacity = self.attach_capacity;
         let congestion_refusal = self.congestion_refusal.clone();
         Some(PresenceUpdate {
             boot,
             sequence: outgoing.sequence,
-            whole: is_full_list,
+            is_full_list,
             attached,
             departed,
-            room,
+            attach_capacity,
             congestion_refusal,
         })
     }

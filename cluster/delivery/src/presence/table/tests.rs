@@ -58,7 +58,7 @@ fn sync(from: &mut PresenceTable, to: &mut PresenceTable, now: Duration) -> Pres
 
     if ack == PresenceAck::Gap {
         let update = from.poll_update(to.own).expect("a peer");
-        assert!(update.whole, "a gap is repaired by a whole list");
+        assert!(update.is_full_list, "a gap is repaired by a whole list");
         let (ack, second) = to.handle_update(from.own, update, now);
         from.handle_ack(to.own, Some(ack));
         assert_eq!(ack, PresenceAck::Taken);
@@ -103,7 +103,7 @@ fn arrivals_and_departures_reach_the_other_master() {
     one.detach(&minion("a"), at(7));
     let update = one.poll_update(MasterId(2)).expect("a peer");
     assert!(
-        !update.whole && update.attached.len() == 1 && update.departed.len() == 1,
+        !update.is_full_list && update.attached.len() == 1 && update.departed.len() == 1,
         "only what changed: {update:?}"
     );
 
