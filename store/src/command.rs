@@ -536,8 +536,8 @@ pub enum MasterCommand {
     /// the cluster's generation, which fences off every other master.
     ///
     /// Open jobs are cancelled, and join tokens and all other masters are removed. Keys, minions,
-    /// jobs, returns and mine values are retained. The master writes this command into its log
-    /// itself, next to the membership entry that makes it the only voter.
+    /// jobs, returns, mine values and the feature level are retained. The master writes this
+    /// command into its log itself, next to the membership entry that makes it the only voter.
     ForceNewCluster {
         /// The cluster's id from now on. It is unchanged after a recovery, and new after a restore.
         cluster: ClusterId,
@@ -547,12 +547,9 @@ pub enum MasterCommand {
         /// replicated data) can decrypt.
         #[serde(with = "serde_bytes")]
         secret_check: Vec<u8>,
-        /// The new public key of the CA, if the CA changes. It changes when a backup is restored
-        /// for practice, so that no minion follows the copy.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        ca: Option<PublicKey>,
-        /// The lowest feature level of the new cluster. Data with a higher level keeps it.
-        level: u32,
+        /// The CA's public key from now on. It changes when a backup is restored for practice, so
+        /// that no minion follows the copy.
+        ca: PublicKey,
         /// The new master list, which contains only this master and has a higher generation. It
         /// also names the clusters that this one succeeds.
         master_list: Signed<MasterList>,

@@ -15,7 +15,6 @@ use saltern_store::Tables;
 use saltern_store::command::{Command, MasterCommand, Proposal};
 use saltern_store::pillar::SealedSecret;
 use saltern_wire::crypto::Identity;
-use saltern_wire::feature_level::LEVEL_NOT_BOOTSTRAPPED;
 use saltern_wire::io::{Entropy, draw};
 use saltern_wire::master::{MasterList, MasterRecord, MasterState, Role};
 use saltern_wire::{ClusterId, LogicalTime, MasterId, RequestId};
@@ -166,9 +165,7 @@ impl NewCluster {
             cluster,
             ca_certificate_pem: ca_certificate_pem.clone(),
             secret_check: recover(authority.key(), &former_check, &secrets, &state_secret, entropy),
-            ca: Some(authority.public_key()),
-            // The data keeps its level, so that a recovery in an upgrade activates nothing.
-            level: LEVEL_NOT_BOOTSTRAPPED,
+            ca: authority.public_key(),
             master_list: master_list.clone(),
         };
 

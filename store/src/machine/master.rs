@@ -88,17 +88,14 @@ pub(super) fn apply(
             ca_certificate_pem,
             secret_check,
             ca,
-            level,
             master_list,
         } => {
             let Some(mut row) = tx.index.ca.clone() else { return Err(not_bootstrapped().into()) };
             row.certificate_pem.clone_from(ca_certificate_pem);
             row.secret_check.clone_from(secret_check);
+            row.public_key = *ca;
 
-            // The CA keeps its key unless the command brings a new one.
-            row.public_key = ca.unwrap_or(row.public_key);
             super::force_new_cluster::apply(tx, *cluster, row, master_list)?;
-            super::level::raise(tx, *level)?;
             Ok(Reply::Done)
         }
     }

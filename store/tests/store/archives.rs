@@ -149,8 +149,7 @@ pub fn force_new_cluster(
         cluster,
         ca_certificate_pem: "fresh".into(),
         secret_check: vec![9],
-        ca: None,
-        level: saltern_wire::feature_level::LEVEL,
+        ca: ca().public_key(),
         master_list,
     })
 }

@@ -2,8 +2,8 @@
 
 use crate::archives::unfreeze_cluster;
 use crate::world::{
-    TestReplica, TestStorage, bootstrap, cluster, digest, fingerprint, job, master_list, minion_id,
-    outcome, record_return, return_parts, set_setting, sign, submit_key,
+    TestReplica, TestStorage, bootstrap, ca, cluster, digest, fingerprint, job, master_list,
+    minion_id, outcome, record_return, return_parts, set_setting, sign, submit_key,
 };
 use crate::{orchestrations, rollouts};
 use saltern_model::access::{Actor, ApiToken, Grant, Role};
@@ -20,7 +20,6 @@ use saltern_store::command::{
 };
 use saltern_store::quota::Account;
 use saltern_wire::event::{Cause, Cursor, Origin};
-use saltern_wire::feature_level::LEVEL;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::freeze::FreezeOwner;
@@ -791,8 +790,7 @@ fn recover(world: &mut World) -> Cursor {
         cluster: cluster(),
         ca_certificate_pem: "fresh".into(),
         secret_check: vec![9],
-        ca: None,
-        level: LEVEL,
+        ca: ca().public_key(),
         master_list: master_list(2, 1, &[(1, "alpha")]),
     };
     world.replica.run(Command::Master(recovery)).unwrap();

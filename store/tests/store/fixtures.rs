@@ -5,10 +5,10 @@
 //! fixtures of every command and row, including those of later versions.
 
 use crate::world::{
-    START_MICROS, TestReplica, TestStorage, accept_job, accept_key, affirm, bootstrap_at, cluster,
-    current_file_content, delete_key, deliver, digest, fingerprint, job, master_list, minion_id,
-    outcome, public_key, record_return, reject_key, report_grains, report_mine, return_parts,
-    set_setting, sign, submit_key, test_data_path,
+    START_MICROS, TestReplica, TestStorage, accept_job, accept_key, affirm, bootstrap_at, ca,
+    cluster, current_file_content, delete_key, deliver, digest, fingerprint, job, master_list,
+    minion_id, outcome, public_key, record_return, reject_key, report_grains, report_mine,
+    return_parts, set_setting, sign, submit_key, test_data_path,
 };
 use saltern_model::automation::reaction::{ActionSource, SkipReason};
 use saltern_model::automation::runner::{RunnerAction, RunnerWork};
@@ -91,8 +91,7 @@ pub fn sample_commands() -> Vec<(&'static str, Command)> {
                 cluster: cluster(),
                 ca_certificate_pem: "-----BEGIN CERTIFICATE-----".into(),
                 secret_check: vec![4, 5, 6],
-                ca: None,
-                level: LEVEL,
+                ca: ca().public_key(),
                 master_list: master_list(2, 1, &[(1, "alpha")]),
             }),
         ),

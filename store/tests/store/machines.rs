@@ -2,8 +2,8 @@
 
 use crate::clock::{YEAR, compare, confirm};
 use crate::world::{
-    TestReplica, TestStorage, accept_job, bootstrap, cluster, job, master_list, minion_id, outcome,
-    public_key, return_parts, set_setting, sign, submit_key,
+    TestReplica, TestStorage, accept_job, bootstrap, ca, cluster, job, master_list, minion_id,
+    outcome, public_key, return_parts, set_setting, sign, submit_key,
 };
 use saltern_model::access::{Actor, ApiToken, Grant, Role};
 use saltern_model::automation::reaction::ActionSource;
@@ -26,7 +26,6 @@ use saltern_wire::cloud::driver::{
 use saltern_wire::cloud::{Instance, MachineId};
 use saltern_wire::enrolment::EnrolmentSecret;
 use saltern_wire::event::{Cause, Cursor};
-use saltern_wire::feature_level::LEVEL;
 use saltern_wire::limits::DENIED_KEYS_PER_ID_MAX;
 use saltern_wire::runner::RunnerCall;
 use saltern_wire::{JobId, LogicalTime, Value, job as wire_job};
@@ -631,8 +630,7 @@ fn a_recovery_ends_operations_and_keeps_the_rows_of_their_machines() {
         cluster: cluster(),
         ca_certificate_pem: "fresh".into(),
         secret_check: vec![9],
-        ca: None,
-        level: LEVEL,
+        ca: ca().public_key(),
         master_list: master_list(2, 1, &[(1, "alpha")]),
     };
     world.replica.run(Command::Master(recovery)).unwrap();

@@ -3,7 +3,7 @@
 use crate::access::{bearer, create_token};
 use crate::clock::{YEAR, compare, confirm};
 use crate::world::{
-    TestReplica, TestStorage, bootstrap, cluster, job, master_list, outcome, record_return,
+    TestReplica, TestStorage, bootstrap, ca, cluster, job, master_list, outcome, record_return,
     return_parts, set_setting, sign,
 };
 use saltern_model::access::{Actor, Grant, Role};
@@ -19,7 +19,6 @@ use saltern_store::command::{Applied, AutomationCommand, Command, JobCommand, Ma
 use saltern_store::quota::Account;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::event::Cursor;
-use saltern_wire::feature_level::LEVEL;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::job::Job;
@@ -230,8 +229,7 @@ fn a_recovery_stops_every_orchestration_at_its_step() {
         cluster: cluster(),
         ca_certificate_pem: "fresh".into(),
         secret_check: vec![9],
-        ca: None,
-        level: LEVEL,
+        ca: ca().public_key(),
         master_list: master_list(2, 1, &[(1, "alpha")]),
     };
     replica.run(Command::Master(recovery)).unwrap();

@@ -3,8 +3,8 @@
 
 use crate::clock::{YEAR, compare, confirm};
 use crate::world::{
-    TestReplica, TestStorage, accept_job, bootstrap, cluster, digest, job, master_list, outcome,
-    public_key, record_return, return_parts, set_setting, sign,
+    TestReplica, TestStorage, accept_job, bootstrap, ca, cluster, digest, job, master_list,
+    outcome, public_key, record_return, return_parts, set_setting, sign,
 };
 use saltern_model::access::{Actor, Grant, ReadScope, Role};
 use saltern_model::automation::Step;
@@ -20,7 +20,6 @@ use saltern_store::command::{
     MasterCommand,
 };
 use saltern_wire::event::Cursor;
-use saltern_wire::feature_level::LEVEL;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::id::TokenId;
 use saltern_wire::job::{Job, Outcome};
@@ -245,8 +244,7 @@ fn a_restore_stops_a_rollout_and_keeps_its_freeze() {
         cluster: cluster(),
         ca_certificate_pem: "fresh".into(),
         secret_check: vec![9],
-        ca: None,
-        level: LEVEL,
+        ca: ca().public_key(),
         master_list: master_list(2, 1, &[(1, "alpha")]),
     };
     scene.replica.run(Command::Master(recovery)).unwrap();

@@ -134,8 +134,7 @@ async fn a_hostile_follower_is_not_dealt_the_key_and_is_audited_under_its_own_nu
         cluster: hostile.cluster,
         ca_certificate_pem: String::new(),
         secret_check: vec![1],
-        ca: Some(hostile.identity.public_key()),
-        level: 1,
+        ca: hostile.identity.public_key(),
         master_list: hostile.master_list.clone(),
     };
 
