@@ -260,7 +260,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, AuditTarget
         Command::Job(JobCommand::End { jid, .. }) => ("job.kill", AuditTarget::name(jid)),
         Command::Job(JobCommand::GiveUp { jid, minions }) => {
             let names: Vec<&str> = minions.iter().map(MinionId::as_str).collect();
-            ("job.give_up", AuditTarget::name(format!("{jid}: {}", names.join(", "))))
+            ("job.give-up", AuditTarget::name(format!("{jid}: {}", names.join(", "))))
         }
         Command::Job(
             JobCommand::Accept { .. } | JobCommand::Record { .. } | JobCommand::Deliver { .. },
@@ -277,7 +277,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, AuditTarget
         Command::Pillar(command) => super::pillar::describe(command),
         Command::Mine(_) => ("mine.report", AuditTarget::None),
         Command::Master(MasterCommand::Bootstrap { cluster, .. }) => {
-            ("cluster.found", AuditTarget::name(cluster))
+            ("cluster.bootstrap", AuditTarget::name(cluster))
         }
         Command::Master(MasterCommand::Token { uses, ttl_ms, .. }) => {
             ("cluster.join-token", AuditTarget::JoinToken { uses: *uses, ttl_ms: *ttl_ms })
@@ -290,7 +290,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, AuditTarget
             ("cluster.members", describe_members(master_list))
         }
         Command::Master(MasterCommand::MasterList { master_list }) => (
-            "cluster.directory",
+            "cluster.master-list",
             master_list
                 .decode_unverified()
                 .map_or(AuditTarget::UnreadableMasterList, |next| describe_members(&next)),
@@ -299,7 +299,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, AuditTarget
             ("cluster.rejoin", AuditTarget::name(name))
         }
         Command::Master(MasterCommand::ForceNewCluster { cluster, .. }) => {
-            ("cluster.refound", AuditTarget::name(cluster))
+            ("cluster.force-new", AuditTarget::name(cluster))
         }
         Command::Settings(SettingsCommand::Set { name, value }) => {
             ("config.set", AuditTarget::Name(format!("{name} = {value}")))
@@ -309,11 +309,12 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, AuditTarget
         // `Want`, `Draw` and `Rotate` request, announce and activate a new version (epoch) of the
         // secret that all masters share.
         Command::Secret(SecretCommand::Want { epoch }) => {
-            ("secret.rotate", AuditTarget::KeyReplaced { epoch: *epoch })
+            ("state-secret.rotate", AuditTarget::KeyReplaced { epoch: *epoch })
         }
-        Command::Secret(SecretCommand::Draw(drawn)) => {
-            ("secret.draw", AuditTarget::KeyDrawn { epoch: drawn.epoch, master: drawn.drawer })
-        }
+        Command::Secret(SecretCommand::Draw(drawn)) => (
+            "state-secret.draw",
+            AuditTarget::KeyDrawn { epoch: drawn.epoch, master: drawn.drawer },
+        ),
 
         // The CA's private key is split among the masters. `Accuse` reports a wrong part of it.
         // `Share` starts a redistribution, and `Shared` completes one.
@@ -322,7 +323,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, AuditTarget
             AuditTarget::WrongShare { dealer: accusation.dealer, witness: accusation.witness },
         ),
         Command::Secret(SecretCommand::Rotate { epoch, .. }) => {
-            ("secret.put", AuditTarget::name(epoch))
+            ("state-secret.activate", AuditTarget::name(epoch))
         }
         Command::Secret(SecretCommand::Share { holders, .. }) => {
             let holders: Vec<String> = holders.iter().map(ToString::to_string).collect();
@@ -340,7 +341,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, AuditTarget
             Some(row) => ("token.revoke", AuditTarget::Name(format!("{} ({id})", row.name))),
             None => ("token.revoke", AuditTarget::name(id)),
         },
-        Command::Access(AccessCommand::SignOut { .. }) => ("page.sign-out", AuditTarget::None),
+        Command::Access(AccessCommand::SignOut { .. }) => ("web.sign-out", AuditTarget::None),
         Command::Access(AccessCommand::SetRules { rules }) => {
             let target = AuditTarget::AccessRules {
                 count: rules.rules.len(),

@@ -38,7 +38,7 @@ pub(super) fn describe(change: &SavedCommandChange) -> (&'static str, AuditTarge
         SavedCommandChange::Save { request } => {
             let SaveJobRequest { name, job, .. } = &**request;
             (
-                "saved_job.create",
+                "saved-job.create",
                 AuditTarget::SavedCommand {
                     name: name.clone(),
                     function: job.function.clone(),
@@ -46,7 +46,7 @@ pub(super) fn describe(change: &SavedCommandChange) -> (&'static str, AuditTarge
                 },
             )
         }
-        SavedCommandChange::Delete { name } => ("saved_job.delete", AuditTarget::name(name)),
+        SavedCommandChange::Delete { name } => ("saved-job.delete", AuditTarget::name(name)),
     }
 }
 

@@ -224,7 +224,7 @@ pub async fn give_up(
     let jid: JobId = jid.parse()?;
     minions.sort();
     minions.dedup();
-    let request_id = request_id.bind(&api, &operator, "job.give_up", &(jid, &minions))?;
+    let request_id = request_id.bind(&api, &operator, "job.give-up", &(jid, &minions))?;
 
     if api.consensus.tables().workflow(jid).is_some() {
         return Err(not_a_job(api.consensus.tables(), jid));

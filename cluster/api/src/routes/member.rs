@@ -130,7 +130,7 @@ pub async fn rotate(
     Extension(operator): Extension<Operator>,
     request_id: ClientRequestId,
 ) -> ApiResult<SecretsView> {
-    let request_id = request_id.bind(&api, &operator, "secret.rotate", &())?;
+    let request_id = request_id.bind(&api, &operator, "state-secret.rotate", &())?;
     let before = api.consensus.tables().secret_epochs()?;
 
     // Request a successor to the current epoch, which is the secret's version number.

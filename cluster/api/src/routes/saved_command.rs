@@ -76,7 +76,7 @@ pub async fn save(
     submit::invocation(&request.job)?;
     check_target(&api, request.job.target.clone()).await?;
 
-    let request_id = request_id.bind(&api, &operator, "saved_job.create", &request)?;
+    let request_id = request_id.bind(&api, &operator, "saved-job.create", &request)?;
     let name = request.name.clone();
 
     // Words stay as they were typed, unless one of them has to be sealed.
@@ -103,7 +103,7 @@ pub async fn delete(
     request_id: ClientRequestId,
     PathPart(name): PathPart,
 ) -> ApiResult<String> {
-    let request_id = request_id.bind(&api, &operator, "saved_job.delete", &name)?;
+    let request_id = request_id.bind(&api, &operator, "saved-job.delete", &name)?;
     let change = SavedCommandChange::Delete { name: name.clone() };
     api.propose(&operator, Command::Saved(change), request_id).await?.applied?;
     Ok(api.answer(name))

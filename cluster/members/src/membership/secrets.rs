@@ -279,7 +279,12 @@ pub async fn accept_secret(
     let reason = SecretError::NotCommitted { sender };
     let actor = Actor { name: format!("master {sender}"), role: Role::Admin, token: None };
     consensus
-        .audit_denied_request(actor, "secret.keep".into(), epoch.to_string(), reason.to_string())
+        .audit_denied_request(
+            actor,
+            "state-secret.keep".into(),
+            epoch.to_string(),
+            reason.to_string(),
+        )
         .await;
     Err(reason)
 }

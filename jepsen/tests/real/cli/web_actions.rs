@@ -307,7 +307,7 @@ impl Visit {
         self.check_page("secrets")?;
 
         self.open("/ui/audit")?;
-        self.browser.wait_for("saved_job.delete")?;
+        self.browser.wait_for("saved-job.delete")?;
         self.check_page("audit")?;
         self.fill("#action", "token.*")?;
         self.browser.press("Enter")?;
@@ -316,7 +316,7 @@ impl Visit {
         self.browser.wait("the filtered log", is_filtered)?;
 
         let text = self.browser.text()?;
-        ensure!(text.contains("token.revoke") && !text.contains("saved_job.delete"), "{text}");
+        ensure!(text.contains("token.revoke") && !text.contains("saved-job.delete"), "{text}");
         Ok(())
     }
 

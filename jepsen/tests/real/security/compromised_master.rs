@@ -409,7 +409,7 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
 
     // The planted secrets were audited, and the cluster can still decrypt and issue tokens.
     shell.check_output(
-        &format!("{saltern} audit --action secret.keep -o json"),
+        &format!("{saltern} audit --action state-secret.keep -o json"),
         0,
         &["key that the cluster has not agreed on"],
     )?;

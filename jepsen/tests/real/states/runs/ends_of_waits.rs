@@ -56,7 +56,7 @@ async fn an_orchestration_goes_on_after_an_operator_gives_up_on_a_dead_host() ->
     lab.shell.run(&format!("saltern generate schemas {}", schemas.path().display()))?;
     schema::validate(&schemas.path().join("job-give-up.json"), &[given_up.parse()?])?;
     lab.shell.retry("test -e $LAB/handled")?;
-    lab.shell.check_output("saltern audit --action job.give_up", 0, &["minion-2"])?;
+    lab.shell.check_output("saltern audit --action job.give-up", 0, &["minion-2"])?;
     lab.shell.run("touch $LAB/gate").map(drop)
 }
 
