@@ -69,15 +69,12 @@ pub enum Direction {
 #[serde(rename_all = "snake_case")]
 pub enum DiskLevel {
     /// Free space is below the reserve. Job returns and mine values are rejected.
-    #[serde(alias = "short")]
     Low,
     /// Half of the reserve is used up. New jobs are rejected as well.
-    #[serde(alias = "scarce")]
     Critical,
     /// A quarter of the reserve is left. All writes are rejected, except those that revoke a key.
     Full,
     /// An eighth of the reserve is left. All writes are rejected.
-    #[serde(alias = "spent")]
     Exhausted,
 }
 
@@ -93,7 +90,6 @@ pub enum Fault {
     /// The master's process is suspended, and resumes after `duration_ms`.
     Freeze {
         /// The duration of the freeze, in milliseconds.
-        #[serde(alias = "lasts_ms")]
         duration_ms: u64,
     },
     /// The master shuts down gracefully, as for an upgrade, and starts again.

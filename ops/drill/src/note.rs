@@ -223,7 +223,6 @@ pub enum Note {
         hash: String,
     },
     /// A measurement of the free space on a master's disk.
-    #[serde(rename = "room")]
     FreeSpace {
         /// The time of the measurement.
         at_ms: u64,
@@ -252,7 +251,6 @@ pub enum Note {
         minion: String,
     },
     /// One master's record of a job at the end of the drill.
-    #[serde(rename = "truth")]
     JobRecord {
         /// The job's id.
         jid: String,
@@ -316,7 +314,6 @@ pub enum Note {
         words: String,
     },
     /// A remark for the reader of the report.
-    #[serde(rename = "said")]
     Remark {
         /// The time of the remark.
         at_ms: u64,

@@ -71,7 +71,6 @@ impl Verdict {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ObjectiveResult {
     /// The name of the objective, such as `write gap`.
-    #[serde(alias = "what")]
     pub name: String,
     /// The target as text, such as `at most 2000 ms`.
     pub objective: String,
@@ -124,7 +123,6 @@ pub struct Findings {
     /// The overall result.
     pub verdict: Verdict,
     /// The result for each objective of the scenario.
-    #[serde(alias = "held")]
     pub objectives: Vec<ObjectiveResult>,
     /// The longest time without an acknowledged write on any master since the first fault, in
     /// milliseconds.
@@ -142,10 +140,8 @@ pub struct Findings {
     /// first few.
     pub lost: (u64, Vec<String>),
     /// The number of jobs that ran more than once on a minion, and descriptions of the first few.
-    #[serde(alias = "doubled")]
     pub duplicated: (u64, Vec<String>),
     /// Descriptions of other violated guarantees, such as masters whose data differs.
-    #[serde(alias = "broken")]
     pub violations: Vec<String>,
     /// The longest time for which a minion still had a session with a master after the rejection of
     /// its key was acknowledged, in milliseconds. Null if no key was revoked.

@@ -126,7 +126,6 @@ pub struct Step {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workload: Option<WorkloadKind>,
     /// A human-readable description of the step.
-    #[serde(alias = "words")]
     pub description: String,
 }
 
@@ -136,15 +135,12 @@ pub struct Plan {
     /// The steps, in order.
     pub steps: Vec<Step>,
     /// The masters that are offline at the moment when the fewest voters are left.
-    #[serde(alias = "gone")]
     pub offline: BTreeSet<String>,
     /// The masters whose minions will have to move to another master.
-    #[serde(alias = "orphaning")]
     pub losing_minions: BTreeSet<String>,
     /// The masters that get a simulated shortage of disk space.
     pub disks: BTreeSet<String>,
     /// The number of voters left at the worst moment, and the number needed for a quorum.
-    #[serde(alias = "left")]
     pub voters_left: (usize, usize),
     /// The reasons why the drill is refused. Empty if the drill may run.
     pub refused: Vec<String>,

@@ -126,7 +126,7 @@ pub struct Objectives {
     #[serde(default)]
     pub lost: u64,
     /// The number of jobs that may run twice.
-    #[serde(default, alias = "doubled")]
+    #[serde(default)]
     pub duplicated: u64,
     /// The longest allowed time for which a minion still has a session with any master after its
     /// key was rejected, in milliseconds.
@@ -149,7 +149,6 @@ pub struct Abort {
     pub error_s: u64,
     /// The minimum free space on every master's disk, as a percentage of the disk's reserve. The
     /// drill is aborted below it.
-    #[serde(alias = "room_percent_min")]
     pub free_space_percent_min: u64,
 }
 
