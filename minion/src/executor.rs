@@ -51,7 +51,6 @@ pub struct JobSpec {
     /// The ID of the job.
     pub jid: JobId,
     /// The generation of the cluster in which the job was opened.
-    #[serde(default)]
     pub generation: u64,
     /// The ID of this minion.
     pub minion: MinionId,

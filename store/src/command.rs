@@ -728,11 +728,9 @@ pub enum SecretCommand {
         holders: Vec<MasterId>,
         /// The sequence number of this redistribution of the CA's key, to which `commitments` are
         /// bound. The command is refused unless it is the next number.
-        #[serde(default)]
         number: u64,
         /// The public values with which the new key shares can be verified, one commitment for each
         /// master in `dealers`, in the same order.
-        #[serde(default)]
         commitments: Vec<DealerCommitment>,
     },
     /// Records that a master sent invalid shares while the CA's key was being redistributed.

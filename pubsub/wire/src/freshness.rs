@@ -45,12 +45,7 @@ pub struct FreshnessStatement {
     pub nonces: [u8; HASH_BYTES],
     /// The time for which a minion may rely on this statement, in seconds since it drew its nonce.
     /// This is the setting `auth_max_stale_seconds`.
-    #[serde(default = "default_age_seconds_max")]
     pub age_seconds_max: u64,
-}
-
-fn default_age_seconds_max() -> u64 {
-    AGE_SECONDS_MAX_DEFAULT
 }
 
 impl Encoded for FreshnessStatement {

@@ -49,7 +49,6 @@ pub struct Enrolment {
     /// The number of minions that may still enrol with this secret. Unlimited if absent.
     pub uses: Option<u32>,
     /// The cluster time at which the secret was created.
-    #[serde(default)]
     pub created: LogicalTime,
     /// The cluster time at which the secret expires. Absent if it never expires.
     pub expires: Option<LogicalTime>,

@@ -31,7 +31,6 @@ impl Encoded for MasterRow {
 /// A token with which new masters can join. The row's key is the BLAKE3 hash of the token's secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JoinTokenRow {
-    #[serde(default)]
     pub(crate) created: LogicalTime,
     pub(crate) expires: LogicalTime,
     /// The number of masters that may still join with this token.

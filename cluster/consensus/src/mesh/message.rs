@@ -316,29 +316,23 @@ pub enum Response {
         /// The logical (cluster-wide) time, if the master is the leader.
         time: Option<LogicalTime>,
         /// The free space on the master's disk.
-        #[serde(default)]
         disk_space: Option<Box<DiskSpace>>,
         /// The highest feature level that the master's build supports.
         level: u32,
         /// The `(log index, hash of the tables)` pairs for some of the master's newest entries,
         /// oldest first.
-        #[serde(default)]
         state_hashes: Vec<(u64, u64)>,
         /// The latencies that the master measured to the other masters.
-        #[serde(default)]
         latencies: Vec<Latency>,
         /// The master's Raft timing profile, or `None` if it uses a custom timing.
-        #[serde(default)]
         profile: Option<Profile>,
         /// The epoch of the current state secret, if the master holds that secret.
-        #[serde(default)]
         secret: Option<u64>,
         /// The number of the current distribution of the CA's key, if the master has lost its share
         /// from it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         lost_share: Option<u64>,
         /// The cluster settings that the master's configuration file specifies.
-        #[serde(default)]
         configured: saltern_model::settings::ConfiguredSettings,
         /// The bad rows that the master has found.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -55,7 +55,6 @@ pub struct PresenceUpdate {
     /// The minions that have disconnected from the sender.
     pub departed: Vec<Departure>,
     /// The sender's capacity for accepting more minion connections.
-    #[serde(default)]
     pub attach_capacity: AttachCapacity,
     /// Why the sender's kernel refuses the configured `tcp_congestion`, if it does.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -71,7 +71,6 @@ struct Entry {
     /// The time of the first change, in RFC 3339 format.
     since: String,
     /// The number of consecutive attempts of later runs that began and never ended.
-    #[serde(default)]
     interruptions: u32,
     changes: Vec<Change>,
 }
@@ -84,7 +83,6 @@ struct Change {
     source: Digest,
     source_id: String,
     /// The stamps of the occurrences of this change that no reaction has followed yet.
-    #[serde(default = "default_stamps")]
     stamps: BTreeSet<u64>,
 }
 
@@ -113,7 +111,6 @@ struct StateLabel {
     name: Option<String>,
     sls: String,
     /// Whether the state is an entry of a `names` list, so that its ID does not identify it.
-    #[serde(default)]
     is_one_of_names: bool,
 }
 
@@ -603,12 +600,6 @@ pub(super) fn withdraw(data_dir: &Path, stamps: &BTreeSet<u64>) {
     }
 }
 
-/// Returns the stamps of a change that was stored without any. It counts as one finished
-/// occurrence, because [`remove`] takes a change without stamps for a cleared one.
-fn default_stamps() -> BTreeSet<u64> {
-    BTreeSet::from([0])
-}
-
 /// Adds the changes of `new` to `entries`. A change that was there gets the new stamps too.
 fn add(entries: &mut Vec<Entry>, new: &Entry) {
     let Some(entry) = entries.iter_mut().find(|entry| entry.reactor.key == new.reactor.key) else {
@@ -753,19 +744,6 @@ mod tests {
         let change = load(dir.path()).unwrap().remove(0).changes.remove(0);
         assert!(change.stamps.len() == 3 && change.stamps.contains(&0));
         assert_eq!(change.finished_stamps(dir.path()).len(), 2);
-    }
-
-    #[test]
-    fn a_change_without_stamps_outlasts_the_withdrawal_of_another() {
-        let mut stored = json!([entry(1, 2)]);
-        stored[0]["changes"][0].as_object_mut().unwrap().retain(|key, _| key != "stamps");
-        let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join(FILE), stored.to_string()).unwrap();
-        let mut entries = load(dir.path()).unwrap();
-
-        remove(&mut entries, 1, |_, stamp| stamp == 7);
-
-        assert_eq!(entries.len(), 1);
     }
 
     #[test]

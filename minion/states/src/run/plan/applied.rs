@@ -45,10 +45,8 @@ pub(super) struct AppliedRecord {
     /// scope.
     jobs: BTreeMap<Digest, OrderedJob>,
     /// The resources that become leftovers when the state tree no longer mentions them.
-    #[serde(default)]
     pub(super) managed: ManagedResources,
     /// The revisions at which each SLS was last applied, by the digest of its environment and name.
-    #[serde(default)]
     pub(super) sls_uses: BTreeMap<Digest, SlsUse>,
 }
 
