@@ -71,11 +71,6 @@ pub(super) fn describe(command: &EnrolmentCommand) -> (&'static str, AuditTarget
     }
 }
 
-/// Returns the [`KeyRecord::decided_by`] of a key that the enrolment token `id` has admitted.
-pub(super) fn decider(id: TokenId) -> String {
-    names::enrolment_token(id)
-}
-
 /// Stores an enrolment secret and its expiry timer, in the place of any secret with the same id.
 ///
 /// Fails if the row of that secret cannot be read.
@@ -215,7 +210,7 @@ fn redeem(
 
     let accepted_by = match &enrolment.grain {
         Some(grain) => names::autosign_grain(grain),
-        None => decider(enrolment.id),
+        None => names::enrolment_token(enrolment.id),
     };
 
     // The last use deletes the secret. A secret without a count has unlimited uses.

@@ -108,7 +108,7 @@ pub(super) fn open(
     }
 
     // Track the job in memory. The minions of a batch or deployment start out queued.
-    let minions = minion_ids(tx, &row.expected);
+    let minions = tx.index.sorted_names(&row.expected);
     let empty_set = RoaringBitmap::new;
     let batch = batch_policy.map(|batch_policy| Box::new(BatchProgress::new(batch_policy, &row)));
     let (waiting, queued) = if row.queues_minions() {
@@ -613,12 +613,4 @@ pub(super) fn involvement_of(
     // once.
     tx.closed_jobs.insert(jid, expected);
     Ok(involvement)
-}
-
-/// Returns the sorted Salt ids of the minions whose numbers are in `ordinals`.
-pub(super) fn minion_ids(tx: &Transaction<'_>, ordinals: &RoaringBitmap) -> Vec<MinionId> {
-    let mut names: Vec<_> =
-        ordinals.iter().filter_map(|number| tx.minion_id(Ordinal(number))).collect();
-    names.sort_unstable();
-    names
 }

@@ -203,7 +203,7 @@ fn create_join_token(
         return Err(MasterRefusal::JoinTokenExists.into());
     }
 
-    if master::count_tokens(&tx.overlay, TOKENS_MAX)? >= TOKENS_MAX {
+    if master::all_tokens(&tx.overlay)?.len() >= TOKENS_MAX {
         return Err(MasterRefusal::TooManyJoinTokens { max: TOKENS_MAX }.into());
     }
 

@@ -366,7 +366,7 @@ fn stored_response(tx: &Transaction<'_>, row: RequestRow) -> Result<Applied, Sto
         StoredResponse::Whole(applied) => Ok(applied),
         StoredResponse::Opened(jid) => {
             let minions = job::targeted_minions(tx, jid)?
-                .map(|expected| job::minion_ids(tx, &expected))
+                .map(|expected| tx.index.sorted_names(&expected))
                 .unwrap_or_default();
             Ok(Ok(Reply::Opened { jid, minions }))
         }

@@ -98,7 +98,7 @@ pub(super) fn delete_expired_jobs(
     let Some((time, subject)) = due.last() else { return Ok(()) };
     timeline::delete_upto(&mut tx.overlay, TimerKind::Retention, *time, subject);
     let jids =
-        due.iter().map(|(_, subject)| super::tick::jid(subject)).collect::<Result<Vec<_>, _>>()?;
+        due.iter().map(|(_, subject)| job::parse_jid(subject)).collect::<Result<Vec<_>, _>>()?;
     let jids = super::automation::workflow::retain_jobs(tx, jids)?;
     let jids = super::given_up::retain_jobs(tx, jids);
     for jid in &jids {

@@ -16,7 +16,7 @@ use crate::table;
 use crate::table::overlay::Read;
 use crate::table::timeline::{self, TimerKind};
 use saltern_wire::job::Progress;
-use saltern_wire::{JobId, LogicalTime, Ordinal};
+use saltern_wire::{LogicalTime, Ordinal};
 use std::time::Duration;
 
 /// The default maximum number of timers of one kind that one periodic `Tick` command handles. This
@@ -240,7 +240,7 @@ fn expire_late_minions(
     subject: &[u8],
     budget: usize,
 ) -> Result<usize, StoreError> {
-    let jid = jid(subject)?;
+    let jid = table::job::parse_jid(subject)?;
     let Some(open) = tx.index.open.get(&jid) else {
         timeline::delete(&mut tx.overlay, TimerKind::AcceptDeadline, expires, subject);
         return Ok(0);
@@ -259,11 +259,6 @@ fn expire_late_minions(
 
     job::close_if_done(tx, jid)?;
     Ok(late.len())
-}
-
-/// Parses `subject`, the encoded id stored with a timer, as a jid. Fails if it is malformed.
-pub(super) fn jid(subject: &[u8]) -> Result<JobId, StoreError> {
-    table::job::parse_jid(subject)
 }
 
 /// Returns the earliest time at which a timer in the replicated state is due, or `None` if there

@@ -45,15 +45,13 @@ pub(crate) fn is_subject(subject: &[u8]) -> bool {
 
 /// Stores `row` in both the table and `all`, its in-memory copy. A freeze that has lost its last
 /// minion is deleted instead.
-pub(crate) fn put(overlay: &mut Overlay, all: &mut Freezes, mut row: FreezeRow) {
+pub(crate) fn put(overlay: &mut Overlay, all: &mut Freezes, row: FreezeRow) {
     let id = row.freeze.id;
     if row.scope == FreezeScope::Minions && row.minions.is_empty() {
         delete(overlay, all, id);
         return;
     }
 
-    // A bitmap's encoding depends on its history, and all replicas must write the same bytes.
-    row.minions = row.minions.iter().collect();
     overlay.put(Table::Pillar, key(id), saltern_wire::encode(&row));
     all.insert(id, row);
 }

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) const TABLES_BY_JID: [Table; 6] =
     [Table::Jobs, Table::JobEnds, Table::Progress, Table::Returns, Table::Parts, Table::Conflicts];
 
-/// A job as it was opened. This row never changes.
+/// A job as it was opened. Only `postponed_until`, `first_failure` and `retried` change later.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct JobRow {
     pub(crate) job: Signed<Job>,

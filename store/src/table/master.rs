@@ -78,13 +78,6 @@ pub(crate) fn token(
     super::get(read, Table::Tokens, &super::key(&[secret_hash]))
 }
 
-/// Returns the number of join tokens, but at most `limit`.
-///
-/// Fails if a row cannot be read or decoded.
-pub(crate) fn count_tokens(read: &impl Read, limit: usize) -> Result<usize, StoreError> {
-    Ok(all_tokens(read)?.len().min(limit))
-}
-
 /// Returns the secret's hash and the expiry time of every join token.
 ///
 /// Fails if a row cannot be read or decoded.

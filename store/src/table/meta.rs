@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 /// The name of the row with the last applied log index, a `u64`.
 pub(crate) const APPLIED: &str = "applied";
 /// The name of the row with the cluster's feature level (which features all masters must support),
-/// a `u64`. The row is absent at the first level.
+/// a `u64`. The row is absent until the cluster is bootstrapped.
 pub(crate) const LEVEL: &str = "level";
 /// The name of the row with the 32-byte running hash of all state changes, which replicas compare.
 /// See [`crate::table::chain`].

@@ -11,12 +11,14 @@
 //! must never change: 60 proposal, 61 key, 62 facts, 63 job, 64 job end, 65 return, 66 assembly, 67
 //! job status, 68 mine, 69 master, 70 join token, 71 request, 72 CA, 73 settings, 74 snapshot
 //! manifest, 75 minion, 76 master list, 77 durable mark, 78 API token, 79 state secrets, 83 audit
-//! entry, 84 head of the audit log, 85 planned master list, 100 environment, 111 secret, 112
-//! labels, 113 last change of secrets, 115 enrolment, 116 freeze, 140 events, 141 deleted events,
-//! 142 webhook, 150 to 154 automations with their memory and history, 155 to 158 machines with
-//! their listings and operations, 240 to 243 the health of minions, 246 saved job,
-//! 86 access rules, 87 login, 149 answers to templates, 236 last good revisions, 120 to 122 the
-//! inventory of packages.
+//! entry, 84 head of the audit log, 85 planned master list, 86 access rules, 87 login, 100
+//! environment, 111 secret, 112 labels, 113 last change of secrets, 115 enrolment, 116 freeze, 120
+//! to 122 the inventory of packages, 140 events, 141 deleted events, 142 webhook, 146 a minion's
+//! last event, 149 answers to templates, 150 to 154 automations with their memory and history, 155
+//! to 158 machines with their listings and operations, 166 a minion's last scheduled run, 184
+//! clock, 185 to 190 orchestrations with their details, 194 totals of orchestrations, 195 rollout,
+//! 232 the gateway's key, 233 claims of stock minions, 236 last good revisions, 240 to 243 the
+//! health of minions, 246 saved job.
 
 pub(crate) mod access;
 pub(crate) mod account;

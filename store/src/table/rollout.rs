@@ -27,23 +27,7 @@ impl Encoded for RolloutRow {
 }
 
 /// Stores `rollout` in both the table and `all`, its in-memory copy.
-pub(crate) fn put(overlay: &mut Overlay, all: &mut Rollouts, mut rollout: Rollout) {
-    // A bitmap's encoding depends on its history, and all replicas must write the same bytes.
-    let own =
-        [&mut rollout.spec.minions, &mut rollout.lost, &mut rollout.absent, &mut rollout.refused];
-    let left_out = [&mut rollout.frozen, &mut rollout.unchecked, &mut rollout.spec.master_hosts];
-    let of_guard = [&mut rollout.spec.unguarded, &mut rollout.undone, &mut rollout.partly_undone];
-    let of_waves = rollout.waves.iter_mut().map(|wave| &mut wave.minions);
-    let of_steps = rollout.spec.back_to.iter_mut().map(|step| &mut step.minions);
-    let of_runs = rollout.spec.earlier_runs.iter_mut().map(|group| &mut group.minions);
-    let of_jobs = (rollout.jobs.iter_mut()).flat_map(|job| {
-        [&mut job.started, &mut job.passed, &mut job.failed, &mut job.overdue, &mut job.given_up]
-    });
-    let of_parts = of_waves.chain(of_steps).chain(of_runs).chain(of_jobs);
-    for minions in own.into_iter().chain(left_out).chain(of_guard).chain(of_parts) {
-        minions.remove_run_compression();
-    }
-
+pub(crate) fn put(overlay: &mut Overlay, all: &mut Rollouts, rollout: Rollout) {
     let id = rollout.spec.id;
     overlay.put(TABLE, key(id), saltern_wire::codec::encode_as::<RolloutRow>(&rollout));
     all.insert(id, rollout);

@@ -36,7 +36,6 @@ use saltern_wire::crypto::Identity;
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::io::{Clock, Disk, Entropy, draw};
 use saltern_wire::{ClusterId, LogicalTime, MasterId};
-use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::File;
 use std::io::{Read, Seek};
@@ -445,9 +444,7 @@ fn begin(disk: &dyn Disk, dir: &Path, was_interrupted: bool) -> Result<(), Resto
 /// Verifies the checksums of the whole archive, and checks that this build can decode every table
 /// row.
 fn verify(request: &RestoreRequest) -> Result<VerifiedArchive, RestoreError> {
-    let mut rows: BTreeMap<String, u64> = BTreeMap::new();
     read(request, &mut |table, key, value| {
-        *rows.entry(table.to_owned()).or_default() += 1;
         if backup::tree_of(table).is_some() { Ok(()) } else { check_row(table, key, value) }
     })
 }

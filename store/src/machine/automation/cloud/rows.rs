@@ -190,7 +190,7 @@ pub(super) fn send_event(
 /// machine has never had an instance, and a key was accepted or rejected without its secret.
 pub(super) fn has_foreign_key(index: &Index, row: &MachineRow) -> bool {
     let key = index.keys.get(&row.machine.name).filter(|key| key.state != KeyState::Pending);
-    let own_secret = row.enrolment.map(|key| enrolment::decider(secret_id_of(&key)));
+    let own_secret = row.enrolment.map(|key| names::enrolment_token(secret_id_of(&key)));
     !row.had_instance && key.is_some_and(|key| key.decided_by != own_secret)
 }
 
