@@ -120,7 +120,9 @@ pub(super) fn handle_revocation(
 ) -> Result<(), StoreError> {
     let has_stock_key = record.stock.is_some() || record.parked.is_some();
     let Some(ordinal) = record.ordinal.filter(|_| has_stock_key) else { return Ok(()) };
-    gateway::delete_claims(&mut tx.overlay, ordinal);
+
+    // Nobody has paid for the claims.
+    super::quota::without_meter(tx, |tx| gateway::delete_claims(&mut tx.overlay, ordinal));
     renew_publication_key(tx)
 }
 
@@ -297,11 +299,13 @@ fn switch(
     record.cloned = None;
     key::put(tx, &record);
     tx.effects.push(Effect::Key { record: Box::new(record), deleted: false });
-    super::mine::reset_stamps(tx, ordinal)?;
-    table::template_answers::delete(&mut tx.overlay, ordinal)?;
-    table::last_good::delete(&mut tx.overlay, &mut tx.index.hosts_by_revision, ordinal)?;
-    super::packages::forget_minion(tx, ordinal)?;
-    super::minion::expect_new_incarnation(tx, ordinal)?;
+    super::quota::on_account_of(tx, ordinal, |tx| {
+        super::mine::reset_stamps(tx, ordinal)?;
+        table::template_answers::delete(&mut tx.overlay, ordinal)?;
+        table::last_good::delete(&mut tx.overlay, &mut tx.index.hosts_by_revision, ordinal)?;
+        super::packages::forget_minion(tx, ordinal)?;
+        super::minion::expect_new_incarnation(tx, ordinal)
+    })?;
 
     // A native minion starts a job before the masters learn of it, so the other minion must not get
     // the jobs that are waiting either.

@@ -505,13 +505,17 @@ fn delete_minion_data(
     ordinal: Option<Ordinal>,
 ) -> Result<(), StoreError> {
     let Some(ordinal) = ordinal else { return Ok(()) };
-    facts::delete(&mut tx.overlay, ordinal);
-    crate::table::minion_events::delete(&mut tx.overlay, ordinal);
-    crate::table::scheduled_runs::delete(&mut tx.overlay, ordinal);
-    crate::table::template_answers::delete(&mut tx.overlay, ordinal)?;
-    crate::table::last_good::delete(&mut tx.overlay, &mut tx.index.hosts_by_revision, ordinal)?;
-    super::packages::forget_minion(tx, ordinal)?;
-    crate::table::health::delete(&mut tx.overlay, ordinal)?;
+
+    // The minion's whole charge is released below, so no other account may be credited.
+    super::quota::without_meter(tx, |tx| {
+        facts::delete(&mut tx.overlay, ordinal);
+        crate::table::minion_events::delete(&mut tx.overlay, ordinal);
+        crate::table::scheduled_runs::delete(&mut tx.overlay, ordinal);
+        crate::table::template_answers::delete(&mut tx.overlay, ordinal)?;
+        crate::table::last_good::delete(&mut tx.overlay, &mut tx.index.hosts_by_revision, ordinal)?;
+        super::packages::forget_minion(tx, ordinal)?;
+        crate::table::health::delete(&mut tx.overlay, ordinal)
+    })?;
     crate::table::pillar::delete_labels(&mut tx.overlay, ordinal);
     super::freeze::forget_minion(tx, ordinal);
     mine::delete(&mut tx.overlay, ordinal);

@@ -6,6 +6,7 @@
 
 use super::{ApplyError, Transaction, quota};
 use crate::command::{CommandError, Effect, MineAffirmation, MineCommand, Reply};
+use crate::error::StoreError;
 use crate::table::account::Lifetime;
 use crate::table::mine;
 use saltern_model::access::ReadScope;
@@ -141,12 +142,15 @@ pub(super) fn clear(
     let Some(minion) = accepted.filter(|minion| scope.contains(minion)) else { return Ok(()) };
 
     let mut functions = Vec::new();
-    for (function, row) in mine::all_of_minion(&tx.overlay, ordinal)? {
-        if row.value.is_some() && only.is_none_or(|only| only == function) {
-            mine::put(&mut tx.overlay, ordinal, &function, mine::encode(row.stamp, None));
-            functions.push(function);
+    quota::on_account_of(tx, ordinal, |tx| {
+        for (function, row) in mine::all_of_minion(&tx.overlay, ordinal)? {
+            if row.value.is_some() && only.is_none_or(|only| only == function) {
+                mine::put(&mut tx.overlay, ordinal, &function, mine::encode(row.stamp, None));
+                functions.push(function);
+            }
         }
-    }
+        Ok(())
+    })?;
 
     if !functions.is_empty() {
         tx.effects.push(Effect::Mine { minion, functions });
@@ -156,7 +160,7 @@ pub(super) fn clear(
 
 /// Lets any report replace the values of the minion `ordinal`. The stock minion and the native
 /// minion of one host have stamps that cannot be compared.
-pub(super) fn reset_stamps(tx: &mut Transaction<'_>, ordinal: Ordinal) -> Result<(), ApplyError> {
+pub(super) fn reset_stamps(tx: &mut Transaction<'_>, ordinal: Ordinal) -> Result<(), StoreError> {
     for (function, row) in mine::all_of_minion(&tx.overlay, ordinal)? {
         let row = mine::encode(MineStamp::default(), row.value.as_ref());
         mine::put(&mut tx.overlay, ordinal, &function, row);

@@ -7,6 +7,9 @@
 //! An account also pays for the bytes that it has put into the log beyond the rows that they
 //! became. A return for another minion's job, for example, writes no row at all.
 //!
+//! The meter takes the rows of facts and of the mine for those of its own account. A command that
+//! changes them for another minion must do so in [`on_account_of`] or [`without_meter`].
+//!
 //! The work of an automation is charged to the account that has set it off: the starter of an
 //! orchestration, or the sender of the event to which a rule reacts.
 
@@ -329,6 +332,17 @@ pub(super) fn on_account_of(
 ) -> Result<(), StoreError> {
     let outer = tx.overlay.meter.replace(Meter::new(Account::Minion(minion), 0));
     let result = work(tx).and_then(|()| charge(tx));
+    tx.overlay.meter = outer;
+    result
+}
+
+/// Runs `work`, and neither charges nor credits the entry's payer for its rows.
+pub(super) fn without_meter<T>(
+    tx: &mut Transaction<'_>,
+    work: impl FnOnce(&mut Transaction<'_>) -> T,
+) -> T {
+    let outer = tx.overlay.meter.take();
+    let result = work(tx);
     tx.overlay.meter = outer;
     result
 }

@@ -337,3 +337,16 @@ fn a_plan_with_the_current_revisions_runs_beside_scripts() {
         assert!(wins(&mut replica, jid, slot), "{function}");
     }
 }
+
+#[test]
+fn a_switch_credits_the_minion_for_the_answers_that_it_deletes() {
+    let mut replica = cluster();
+    let account = saltern_store::quota::Account::Minion(Ordinal(1));
+    replica.run(crate::template_answers::report(Ordinal(1), &"x".repeat(10_000))).unwrap();
+    assert!(replica.tables.used_bytes(&account) > 10_000);
+
+    replica.run(park("web")).unwrap();
+    replica.run(switch(MinionKind::Native, false)).unwrap();
+
+    assert!(replica.tables.used_bytes(&account) < 1_000);
+}

@@ -129,6 +129,23 @@ fn a_mine_value_counts_once_until_it_or_its_minion_is_deleted() {
 }
 
 #[test]
+fn a_minion_is_credited_when_an_operator_clears_its_mine() {
+    let mut replica = enrolled(&TestStorage::memory());
+    replica.run(report_mine(1, "a", Some(json!(payload())), (1, 1))).unwrap();
+
+    let action = RunnerAction {
+        jid: JobId::mint(replica.now, 1),
+        call: RunnerCall { function: "cache.clear_mine".into(), ..RunnerCall::default() },
+        work: RunnerWork::ClearMine { minions: Some(vec![Ordinal(1)]), function: None },
+    };
+    replica.run(Command::Automation(AutomationCommand::Run(action))).unwrap();
+    assert_eq!(payloads(&replica, &WEB), 0);
+
+    replica.run(report_mine(1, "a", Some(json!(payload())), (1, 2))).unwrap();
+    assert_eq!(payloads(&replica, &WEB), 1);
+}
+
+#[test]
 fn a_token_pays_for_its_jobs_and_events_and_longest_for_its_audit_entries() {
     let mut replica = enrolled(&TestStorage::memory());
     replica.run(create_token(1, "ci", Grant::admin(), 3_600_000)).unwrap();
