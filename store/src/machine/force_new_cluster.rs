@@ -78,7 +78,7 @@ pub(super) fn apply(
 
         // The former cluster's time may have been ahead of this one's. Serial numbers follow that
         // time, so stock minions would ignore all publications under the former key.
-        super::gateway::renew_publication_key(tx)?;
+        tx.part(super::gateway::renew_publication_key)?;
         super::clock::reset(tx);
     }
 

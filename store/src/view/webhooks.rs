@@ -1,8 +1,10 @@
 //! Reads the webhooks, and the encrypted secrets that they and the pillar have.
 
+use crate::bad_row::BadRow;
 use crate::error::StoreError;
 use crate::pillar::SealedSecret;
-use crate::table::webhook;
+use crate::table::usable::UsableRows;
+use crate::table::{gateway, pillar, webhook};
 use crate::tables::Tables;
 use crate::webhook::StoredWebhook;
 
@@ -30,5 +32,25 @@ impl Tables {
         secrets.extend(self.webhooks()?.iter().map(StoredWebhook::sealed_secret));
         secrets.extend(self.gateway_key()?.map(|key| key.private));
         Ok(secrets)
+    }
+
+    /// Returns the same as [`Self::all_sealed_secrets`], without the secrets whose rows are bad.
+    /// Those rows are logged. This is for a restore or a recovery, which cannot discard a row
+    /// first.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn usable_sealed_secrets(&self) -> Result<Vec<SealedSecret>, StoreError> {
+        self.read_checked(|live| {
+            let usable = UsableRows::new(&live.kv);
+            let mut secrets = pillar::secrets(&usable)?;
+            secrets.extend(webhook::all(&usable)?.iter().map(StoredWebhook::sealed_secret));
+            let gateway_key = usable.or_leave_out(gateway::key(&usable))?.flatten();
+            secrets.extend(gateway_key.map(|key| key.private));
+
+            for (row, cause) in usable.take_left_out() {
+                self.health().record_bad_row(&BadRow { row, cause });
+            }
+            Ok(secrets)
+        })
     }
 }

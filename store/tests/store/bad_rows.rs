@@ -9,6 +9,7 @@ use crate::world::{
 };
 use saltern_model::access::{Grant, Role};
 use saltern_model::refusal::RepairRefusal;
+use saltern_model::secret::SecretReaders;
 use saltern_store::archive::{Export, Import};
 use saltern_store::bad_row::RowId;
 use saltern_store::command::{
@@ -16,6 +17,7 @@ use saltern_store::command::{
     Proposal, Reply,
 };
 use saltern_store::kv::{Batch, Direction, KeyRange, Table};
+use saltern_store::pillar::{PillarCommand, SealedValue};
 use saltern_store::quota::Account;
 use saltern_store::repair::{EntryId, RepairCommand};
 use saltern_store::{Payload, Snapshots, StoreError, StoreHealth, Tables};
@@ -167,6 +169,7 @@ fn no_single_bad_row_stops_or_splits_the_replicas() {
             assert_eq!(digest(&single.tables), digest(&grouped.tables), "{row}");
             assert_eq!(single.tables.chain_head(), grouped.tables.chain_head(), "{row}");
             single.run(submit_key("web5")).unwrap();
+            single.tables.usable_sealed_secrets().unwrap();
             let restored = single.run(force_new_cluster(2, 8, &[cluster()], &[(9, "m9")]));
             if restored.is_err() {
                 essential.push((table, key));
@@ -178,6 +181,32 @@ fn no_single_bad_row_stops_or_splits_the_replicas() {
     let is_single_value =
         |(table, key): &(Table, Vec<u8>)| *table == Table::Meta || key.len() == "00h".len();
     assert!(essential.iter().all(is_single_value), "{essential:?}");
+}
+
+#[test]
+fn a_bad_secret_does_not_prevent_a_restore() {
+    for (table, name) in
+        [(Table::Pillar, "db-password"), (Table::Webhooks, "deploy"), (Table::Meta, "gateway_key")]
+    {
+        let storage = TestStorage::memory();
+        let mut replica = enrolled_replica(&storage);
+        let secret = PillarCommand::SetSecret {
+            name: "db-password".into(),
+            value: Some(SealedValue { epoch: 0, key: public_key("data", 0), bytes: vec![1] }),
+            readers: Some(SecretReaders { minions: vec!["*".into()], ..SecretReaders::default() }),
+        };
+        replica.run(Command::Pillar(secret)).unwrap();
+        replica.run(crate::events::create_webhook("deploy", 0, false)).unwrap();
+        replica.run(crate::gateway::set_key("master", false)).unwrap();
+        let named = |keys: Vec<Vec<u8>>| {
+            keys.into_iter().find(|key| key.ends_with(name.as_bytes())).unwrap()
+        };
+        let (mut replica, row) = spoil(replica, &storage, table, named).unwrap();
+
+        assert_eq!(replica.tables.usable_sealed_secrets().unwrap().len(), 2, "{row}");
+        assert_eq!(known_rows(&replica), [row]);
+        replica.run(force_new_cluster(2, 8, &[cluster()], &[(9, "m9")])).unwrap();
+    }
 }
 
 #[test]

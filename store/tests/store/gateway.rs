@@ -26,7 +26,7 @@ fn import(keys: &[(&str, KeyState)]) -> Command {
     Command::Gateway(GatewayCommand::ImportKeys(keys.collect()))
 }
 
-fn set_key(public: &str, replace: bool) -> Command {
+pub fn set_key(public: &str, replace: bool) -> Command {
     let private = SealedValue { epoch: 0, key: public_key("data", 0), bytes: vec![1, 2] };
     Command::Gateway(GatewayCommand::SetKey { public: StockKey(public.into()), private, replace })
 }

@@ -233,6 +233,20 @@ fn assert_refused(applied: Applied, expected: &str) {
 }
 
 #[test]
+fn a_bad_row_in_the_job_of_a_rollout_does_not_prevent_a_restore() {
+    let storage = TestStorage::memory();
+    let (mut scene, jid) = Scene::applying(&storage, &[1, 2], 1, &[]);
+    scene.replica.run(accept_job(jid, 1)).unwrap();
+    let table = saltern_store::kv::Table::Progress;
+    let spoilt = crate::bad_rows::spoil(scene.replica, &storage, table, |mut keys| keys.remove(0));
+    let (mut replica, _) = spoilt.unwrap();
+
+    replica.run(crate::archives::force_new_cluster(2, 7, &[], &[(1, "alpha")])).unwrap();
+
+    assert!(replica.tables.workflow(scene.id).is_none());
+}
+
+#[test]
 fn a_restore_stops_a_rollout_and_keeps_its_freeze() {
     let storage = TestStorage::memory();
     let mut scene = Scene::new(&storage, &[1, 2]);

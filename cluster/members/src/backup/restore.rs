@@ -399,7 +399,7 @@ fn new_cluster(
         authority,
         sharing,
         state_secret: Zeroizing::new(draw(entropy)),
-        secrets: tables.all_sealed_secrets()?,
+        secrets: tables.usable_sealed_secrets()?,
         former_check: tables.ca().map(|ca| ca.secret_check).unwrap_or_default(),
         now: LogicalTime::from_unix_micros(clock.wall_unix_micros()),
     })

@@ -261,7 +261,7 @@ fn read_replayed_state(tables: &Tables) -> Result<ReplayedState, RecoverError> {
     let ca = tables.ca();
     let master_list = tables.master_list();
     let custody = tables.ca_custody()?;
-    let secrets = tables.all_sealed_secrets()?;
+    let secrets = tables.usable_sealed_secrets()?;
     let (Some(ca), Some(master_list), Some(custody)) = (ca, master_list, custody) else {
         return Err(RecoverError::Empty);
     };

@@ -459,7 +459,12 @@ pub(super) fn interrupt(
 pub(in crate::machine) fn cancel_all(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
     let open = tx.index.automations.rollouts.values().filter(|rollout| !rollout.has_ended());
     let open: Vec<JobId> = open.map(|rollout| rollout.spec.id).collect();
-    open.into_iter().try_for_each(|id| interrupt(tx, id, &Interruption::Restored))
+
+    // A rollout that needs a bad row is closed later, together with the other workflows.
+    for id in open {
+        tx.part(|tx| interrupt(tx, id, &Interruption::Restored))?;
+    }
+    Ok(())
 }
 
 /// Advances the current job of each rollout. Call this when minions have been frozen or unfrozen.
