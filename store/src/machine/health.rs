@@ -96,7 +96,7 @@ pub(super) fn record_return(
 
     let mut row = health::get(&tx.overlay, ordinal)?;
     let mut recent = health::recent_runs(&tx.overlay, ordinal)?;
-    row.forget_expired(tx.time);
+    row.forget_expired(&tx.index.clock, tx.time);
 
     if run.call.mode == RunMode::Apply {
         let listed = state_run_of(&run);

@@ -8,6 +8,7 @@
 //! The summaries of all minions lie together, under the unused ordinal 0. Between the grains, each
 //! would be in a block of its own, and a list of a large fleet would not fit into the block cache.
 
+use crate::clock::ClusterClock;
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::returns::{RunSummary, StateSet};
@@ -152,9 +153,9 @@ impl HealthRow {
 
     /// Forgets the failures, plans and undos that are older than [`RETENTION`], except those of the
     /// highstate. Their SLS may have been deleted, so that no run can ever fix them.
-    pub(crate) fn forget_expired(&mut self, now: LogicalTime) {
+    pub(crate) fn forget_expired(&mut self, clock: &ClusterClock, now: LogicalTime) {
         let is_kept = |selection: Selection, time: LogicalTime| {
-            selection == Selection::Highstate || now.since(time) < RETENTION
+            selection == Selection::Highstate || clock.age(time, now) < RETENTION
         };
         self.failures.retain(|failure| is_kept(failure.selection, failure.run.time));
         self.plans.retain(|plan| is_kept(plan.selection, plan.checked));

@@ -52,7 +52,7 @@ impl Tables {
     pub fn health_of(&self, ordinal: Ordinal) -> Result<HealthRecord, StoreError> {
         self.read_checked(|live| {
             let mut row = health::get(&live.kv, ordinal)?;
-            row.forget_expired(live.index.time);
+            row.forget_expired(&live.index.clock, live.index.time);
             Ok(HealthRecord {
                 failed_run: row.failures.pop().map(|failure| explain(failure.run)),
                 undone: row.undos.last().map(|undo| undo.summary),
@@ -69,9 +69,11 @@ impl Tables {
     ///
     /// Fails if the tables cannot be read.
     pub fn state_runs(&self, ordinal: Ordinal) -> Result<Vec<StateRun>, StoreError> {
-        let now = self.time();
-        let mut runs = self.read_checked(|live| health::runs(&live.kv, ordinal))?;
-        runs.retain(|run| now.since(run.time) < RETENTION);
+        let mut runs = self.read_checked(|live| {
+            let mut runs = health::runs(&live.kv, ordinal)?;
+            runs.retain(|run| live.index.clock.age(run.time, live.index.time) < RETENTION);
+            Ok(runs)
+        })?;
         runs.sort_by_key(|run| (run.time, run.jid));
         Ok(runs.into_iter().map(explain).collect())
     }

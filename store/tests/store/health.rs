@@ -1,5 +1,6 @@
 //! Tests of the health that the state machine derives from state runs, plans and grains.
 
+use crate::clock::{YEAR, compare, confirm};
 use crate::world::{
     TestReplica, TestStorage, accept_job, bootstrap, delete_key, job, minion_id, outcome,
     record_return, return_parts, set_setting, sign,
@@ -409,6 +410,18 @@ fn health_outlives_its_jobs_but_not_its_minion() {
         assert_eq!(health(&replica), HealthRecord::default());
         assert_eq!(replica.tables.state_runs(WEB).unwrap(), []);
     }
+}
+
+#[test]
+fn a_confirmed_jump_of_the_clocks_does_not_expire_a_failure_that_came_after_it() {
+    let mut replica = enrolled(&TestStorage::memory());
+    compare(&mut replica, YEAR);
+    let jid = run(&mut replica, "state.apply app", &states("a=failed"));
+
+    confirm(&mut replica, YEAR).unwrap();
+
+    assert_eq!(failed_job(&replica), Some(jid));
+    assert_eq!(replica.tables.state_runs(WEB).unwrap().len(), 1);
 }
 
 #[test]
