@@ -31,7 +31,7 @@ use saltern_model::refusal::KeyRefusal;
 use saltern_wire::crypto::{Fingerprint, PublicKey};
 use saltern_wire::id::MASTER_ID;
 use saltern_wire::limits::DENIED_KEYS_PER_ID_MAX;
-use saltern_wire::{MinionId, Ordinal};
+use saltern_wire::{LogicalTime, MinionId, Ordinal};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The name under which a minion key's acceptance is recorded, in place of a user's name, if the
@@ -474,11 +474,17 @@ fn remove(tx: &mut Transaction<'_>, record: &KeyRecord) {
     tx.index.remove_key(&record.minion);
 }
 
+/// Returns the time at which the key in `record` was denied: when another key displaced it, or else
+/// when it was submitted.
+fn denied_since(record: &KeyRecord) -> LogicalTime {
+    record.decided.unwrap_or(record.submitted)
+}
+
 /// Stores a denied minion key and schedules its expiry.
 fn put_denied(tx: &mut Transaction<'_>, record: &KeyRecord) {
     key::put_denied(&mut tx.overlay, record);
     let subject = key::denied_subject(&record.minion, &record.fingerprint());
-    timeline::put(&mut tx.overlay, TimerKind::DeniedKey, record.submitted, &subject);
+    timeline::put(&mut tx.overlay, TimerKind::DeniedKey, denied_since(record), &subject);
 }
 
 /// Removes a denied minion key and its expiry timer. Returns the key, or `None` if there is no such
@@ -491,7 +497,7 @@ pub(super) fn take_denied(
     let Some(record) = key::denied(&tx.overlay, minion, fingerprint)? else { return Ok(None) };
     key::delete_denied(&mut tx.overlay, minion, fingerprint);
     let subject = key::denied_subject(minion, fingerprint);
-    timeline::delete(&mut tx.overlay, TimerKind::DeniedKey, record.submitted, &subject);
+    timeline::delete(&mut tx.overlay, TimerKind::DeniedKey, denied_since(&record), &subject);
     Ok(Some(record))
 }
 

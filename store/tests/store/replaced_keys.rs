@@ -7,11 +7,14 @@ use saltern_model::key::KeyState;
 use saltern_store::command::{Command, KeyCommand, Reply};
 use saltern_wire::crypto::Fingerprint;
 
+const DAY_SECONDS: u64 = 24 * 3600;
+
 /// Returns a replica on which a second key has been accepted for `web-1`, which denied the first.
 fn replica_with_replaced_key(storage: &TestStorage) -> TestReplica {
     let mut replica = TestReplica::new(storage);
     replica.run(bootstrap()).unwrap();
     replica.enrol(&["db-1", "web-1"]);
+    replica.advance_seconds(30 * DAY_SECONDS);
 
     let minion = minion_id("web-1");
     let public_key = public_key("web-1", 1);
@@ -56,4 +59,17 @@ fn a_denied_key_can_be_deleted_alone() {
 
     assert!(matches!(deleted, Ok(Reply::Keys(keys)) if keys.len() == 1));
     assert_eq!(state_of(&replica, "web-1"), Some(KeyState::Accepted));
+}
+
+#[test]
+fn a_displaced_key_is_kept_for_a_week_from_its_displacement() {
+    for (days, kept) in [(6, 1), (8, 0)] {
+        let mut replica = replica_with_replaced_key(&TestStorage::memory());
+        replica.advance_seconds(days * DAY_SECONDS);
+        replica.run(Command::Tick).unwrap();
+
+        let deleted = replica.run(delete_key("web-1"));
+
+        assert!(matches!(deleted, Ok(Reply::Keys(keys)) if keys.len() == kept), "{days}");
+    }
 }
