@@ -66,6 +66,9 @@ pub(super) fn apply(
             tx.index.settings = Arc::from(settings.clone());
             super::settings::record_changes(tx, changed);
 
+            // The defaults are stored too, because those of another build may differ.
+            tx.settings_dirty = true;
+
             Ok(Reply::Done)
         }
         MasterCommand::Token { secret_hash, ttl_ms, uses } => {

@@ -219,7 +219,7 @@ pub(crate) fn newest_job(read: &impl Read) -> Result<Option<JobId>, StoreError> 
     bytes(read, NEWEST_JOB)?.map(|row| parse_jid(&row)).transpose()
 }
 
-/// Returns the cluster's settings, or the defaults if they were never changed.
+/// Returns the cluster's settings, or the defaults if it is not bootstrapped yet.
 ///
 /// Fails if the row cannot be read or decoded.
 pub(crate) fn settings(read: &impl Read) -> Result<Settings, StoreError> {

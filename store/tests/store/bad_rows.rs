@@ -184,6 +184,14 @@ fn no_single_bad_row_stops_or_splits_the_replicas() {
 }
 
 #[test]
+fn a_bootstrap_stores_even_the_default_settings() {
+    let storage = TestStorage::memory();
+    enrolled_replica(&storage).tables.flush().unwrap();
+
+    assert!(keys(&storage, Table::Meta).iter().any(|key| key[2..] == *b"settings"));
+}
+
+#[test]
 fn a_bad_secret_does_not_prevent_a_restore() {
     for (table, name) in
         [(Table::Pillar, "db-password"), (Table::Webhooks, "deploy"), (Table::Meta, "gateway_key")]
