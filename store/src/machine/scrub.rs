@@ -28,10 +28,8 @@ const BYTES_PER_TICK_MAX: usize = 256 * 1024;
 /// This list is frozen, because all replicas must read the same rows whatever their build. A new
 /// table may only be appended together with a cluster feature level that enables it.
 ///
-/// Some tables that are held in memory are left out, because differences there show up in the
-/// decisions made from them. The `Meta` table is left out because some of its rows do not belong to
-/// any log entry.
-const SCRUBBED_TABLES: [Table; 21] = [
+/// The `Meta` table is left out because some of its rows do not belong to any log entry.
+const SCRUBBED_TABLES: [Table; 23] = [
     Table::Keys,
     Table::Denied,
     Table::Minions,
@@ -53,6 +51,8 @@ const SCRUBBED_TABLES: [Table; 21] = [
     Table::Webhooks,
     Table::Automations,
     Table::Accounts,
+    Table::OpenJobs,
+    Table::Environments,
 ];
 
 /// Continues the scrub, a cyclic pass over the rows of the replicated state. Reads the next few
@@ -116,4 +116,15 @@ fn position(tx: &Transaction<'_>) -> Result<(usize, Vec<u8>), StoreError> {
         }
         Some(_) | None => (0, Vec::new()),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_scrub_leaves_out_only_the_meta_table() {
+        let left_out = Table::OF_STATE.into_iter().filter(|table| !SCRUBBED_TABLES.contains(table));
+        assert_eq!(left_out.collect::<Vec<_>>(), [Table::Meta]);
+    }
 }
