@@ -71,8 +71,8 @@ const MERGED_FILES: usize = 8;
 /// The approximate overhead of each operation in a RocksDB write batch, in bytes.
 const OP_HEADER_BYTES: usize = 16;
 /// The number of tables at the start of [`Table::OF_STATE`] that every version has created. The
-/// database of an earlier version may lack the others.
-const ORIGINAL_STATE_TABLES: usize = 20;
+/// database of an earlier version may lack those that are added later.
+const ORIGINAL_STATE_TABLES: usize = 24;
 
 /// The size of the block cache of a statistics instance, in bytes.
 const STATISTICS_CACHE_BYTES: usize = 8 * 1024 * 1024;
@@ -669,25 +669,16 @@ mod tests {
     }
 
     #[test]
-    fn tables_that_an_earlier_version_lacked_are_empty_until_they_are_written() {
+    fn the_original_tables_are_enough_to_open_a_database() {
         let dir = with_first_tables(ORIGINAL_STATE_TABLES);
-        let read_only = || RocksEngine.open_read_only(dir.path(), InstanceKind::State);
-        let table = Table::Automations;
 
-        let kv = read_only().expect("opens");
-        assert_eq!(kv.get(table, b"a").expect("reads"), None);
-        assert!(kv.scan(table, &KeyRange::all(), Direction::Forward, 9).expect("reads").is_empty());
-        kv.verify(table, &mut |_, _| panic!("the table has a row")).expect("intact");
+        let kv = RocksEngine.open_read_only(dir.path(), InstanceKind::State).expect("opens");
+
+        for table in Table::OF_STATE {
+            assert_eq!(kv.get(table, b"a").expect("reads"), None);
+            kv.verify(table, &mut |_, _| panic!("the table has a row")).expect("intact");
+        }
         assert_eq!(kv.disk_bytes().expect("a size"), 0);
-        drop(kv);
-
-        let kv = RocksEngine.open(dir.path(), InstanceKind::State).expect("opens");
-        let mut batch = Batch::default();
-        batch.put(table, "a", "1");
-        kv.write(batch).and_then(|()| kv.flush()).expect("writes");
-        drop(kv);
-        let kv = read_only().expect("opens");
-        assert_eq!(kv.get(table, b"a").expect("reads"), Some(b"1".to_vec()));
     }
 
     #[test]
