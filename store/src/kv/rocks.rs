@@ -113,12 +113,15 @@ impl RocksEngine {
         check_current_file(dir)?;
 
         let verifying = false;
-        let db = DB::open_cf_descriptors(
-            &instance_options(kind),
-            dir,
-            column_families(kind, &[], &cache, verifying),
-        )
-        .map_err(|error| open_error(dir, &error))?;
+        let mut families = column_families(kind, &[], &cache, verifying);
+
+        // RocksDB opens a database for writing only with all of its column families.
+        for name in empty_later_tables(dir, kind) {
+            families.push(ColumnFamilyDescriptor::new(name, Options::default()));
+        }
+
+        let db = DB::open_cf_descriptors(&instance_options(kind), dir, families)
+            .map_err(|error| open_error(dir, &error))?;
         Ok(Arc::new(RocksKv {
             db,
             path: dir.to_path_buf(),
@@ -182,6 +185,32 @@ fn absent_tables(dir: &Path, kind: InstanceKind) -> Vec<Table> {
     added.filter(|table| !names.iter().any(|name| name == table.name())).collect()
 }
 
+/// Returns the names of the tables in the database in `dir` that this build does not know, and that
+/// have no rows. A later version creates its tables when it starts, but fills them only at their
+/// feature level. Until then, this build must be able to open its data and its snapshots.
+fn empty_later_tables(dir: &Path, kind: InstanceKind) -> Vec<String> {
+    // After any failure here, opening the database fails too.
+    let Ok(mut names) = DB::list_cf(&Options::default(), dir) else { return Vec::new() };
+    names
+        .retain(|name| name != "default" && kind.tables().iter().all(|table| table.name() != name));
+    if names.is_empty() {
+        return names;
+    }
+
+    let error_if_wal_exists = false;
+    let opened =
+        DB::open_cf_for_read_only(&read_only_options(kind), dir, &names, error_if_wal_exists);
+    let Ok(db) = opened else { return Vec::new() };
+
+    names.retain(|name| {
+        let Some(family) = db.cf_handle(name) else { return false };
+        let mut rows = db.raw_iterator_cf(family);
+        rows.seek_to_first();
+        !rows.valid() && rows.status().is_ok()
+    });
+    names
+}
+
 /// Fails with [`StoreError::Corrupt`] if `dir` has data files but no `CURRENT` file.
 ///
 /// RocksDB would otherwise create a new database there and delete the old table files.
@@ -235,6 +264,14 @@ fn instance_options(kind: InstanceKind) -> Options {
         }
     }
 
+    options
+}
+
+/// Returns the options of [`instance_options`] for an instance that is only read.
+fn read_only_options(kind: InstanceKind) -> Options {
+    let mut options = instance_options(kind);
+    options.create_if_missing(false);
+    options.create_missing_column_families(false);
     options
 }
 
@@ -306,7 +343,7 @@ fn open_error(dir: &Path, error: &rocksdb::Error) -> StoreError {
         return StoreError::Locked { path: dir.to_path_buf() };
     }
 
-    // Tables are only ever added, so an unknown table was created by a newer build.
+    // Tables are only ever added, so an unknown table was filled by a newer build.
     if cause.contains("Column families not opened") {
         let tables = cause.rsplit(": ").next().unwrap_or_default();
         let what = format!("the database in {}", dir.display());
@@ -581,9 +618,7 @@ impl Engine for RocksEngine {
 
     fn open_read_only(&self, dir: &Path, kind: InstanceKind) -> Result<Arc<dyn Kv>, StoreError> {
         check_current_file(dir)?;
-        let mut options = instance_options(kind);
-        options.create_if_missing(false);
-        options.create_missing_column_families(false);
+        let mut options = read_only_options(kind);
         options.enable_statistics();
 
         let cache = block_cache(kind);
@@ -679,6 +714,24 @@ mod tests {
             kv.verify(table, &mut |_, _| panic!("the table has a row")).expect("intact");
         }
         assert_eq!(kv.disk_bytes().expect("a size"), 0);
+    }
+
+    #[test]
+    fn a_table_of_a_later_version_is_ignored_until_it_has_a_row() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let open_as_later_version = || {
+            let names = Table::OF_STATE.iter().map(|table| table.name()).chain(["later"]);
+            DB::open_cf(&instance_options(InstanceKind::State), dir.path(), names).expect("opens")
+        };
+        drop(open_as_later_version());
+        drop(RocksEngine.open_state(dir.path()).expect("opens"));
+
+        let db = open_as_later_version();
+        let later = db.cf_handle("later").expect("exists");
+        db.put_cf(later, "a", "1").and_then(|()| db.flush_cf(later)).expect("writes");
+        drop(db);
+
+        assert!(matches!(RocksEngine.open_state(dir.path()), Err(StoreError::Newer(_))));
     }
 
     #[test]
