@@ -31,6 +31,9 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::Duration;
 
+/// The bytes that a minion pays for an event besides its tag and data, for the log and for the row.
+const EVENT_OVERHEAD_BYTES: usize = 2 * quota::ITEM_BYTES;
+
 /// The highest age of an event that is believed: a year, in milliseconds.
 const AGE_MS_MAX: u64 = 365 * 24 * 3600 * 1000;
 
@@ -68,7 +71,8 @@ pub(super) fn apply(tx: &mut Transaction<'_>, calls: &[MinionEvents]) -> Result<
         });
 
         // The events of all senders share one row, so the meter cannot tell them apart.
-        let bytes = quota::encoded_bytes(events) + events.len() * quota::ITEM_BYTES;
+        let payloads = events.iter().map(|event| event.tag.len() + event.data.as_bytes().len());
+        let bytes = payloads.sum::<usize>() + events.len() * EVENT_OVERHEAD_BYTES;
         quota::charge_minion(tx, *ordinal, Lifetime::Event, bytes)?;
 
         for ProposedEvent { number, age_ms, tag, job: jid, data } in events {

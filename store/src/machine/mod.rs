@@ -208,6 +208,7 @@ impl<'a> Transaction<'a> {
 
 /// Applies the proposal at log index `log_index` and returns the response, which may be a
 /// rejection. The command's notifications for the rest of the master are left in `tx.effects`.
+/// `proposal_bytes` is the length of the proposal in the log.
 ///
 /// Fails if this replica's tables cannot be read or are corrupt, or if the entry needs a newer
 /// build.
@@ -215,8 +216,9 @@ pub(crate) fn apply(
     tx: &mut Transaction<'_>,
     log_index: u64,
     proposal: &Proposal,
+    proposal_bytes: usize,
 ) -> Result<Applied, StoreError> {
-    rewording::forbidden(|| apply_proposal(tx, log_index, proposal))
+    rewording::forbidden(|| apply_proposal(tx, log_index, proposal, proposal_bytes))
 }
 
 /// Does the work of [`apply`].
@@ -224,6 +226,7 @@ fn apply_proposal(
     tx: &mut Transaction<'_>,
     log_index: u64,
     proposal: &Proposal,
+    proposal_bytes: usize,
 ) -> Result<Applied, StoreError> {
     // Logical time increases strictly, even if the proposal's timestamp does not.
     let earliest = LogicalTime::from_unix_micros(tx.index.time.unix_micros() + 1);
@@ -239,7 +242,7 @@ fn apply_proposal(
     batch::restart_slot_timeouts_after_stall(tx, previous_time);
     clock::record_downtime(tx, previous_time);
 
-    quota::start_meter_for(tx, proposal);
+    quota::start_meter_for(tx, proposal, proposal_bytes);
 
     // The refusal is not stored, so that the same request succeeds once the row is discarded.
     if let Some(row) = tx.parts.refused_for.clone() {

@@ -34,7 +34,6 @@ use saltern_wire::id::TokenId;
 use saltern_wire::job::{Job, ReturnPart};
 use saltern_wire::plan::STARTUP_USER;
 use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal, cast};
-use serde::Serialize;
 use std::time::Duration;
 
 /// The time for which bytes count that only pass through the log. The log is purged by size, so
@@ -166,16 +165,18 @@ pub(super) fn charge_decision(
     charge(tx)
 }
 
-/// Starts the meter for the account that pays for `proposal`, if there is one.
-pub(super) fn start_meter_for(tx: &mut Transaction<'_>, proposal: &Proposal) {
+/// Starts the meter for the account that pays for `proposal`, if there is one. `sent_bytes` is its
+/// length in the log, which is the same for every build.
+pub(super) fn start_meter_for(tx: &mut Transaction<'_>, proposal: &Proposal, sent_bytes: usize) {
     if let Some(account) = account_of(tx.index, proposal) {
-        start_meter(tx, account, encoded_bytes(proposal));
+        start_meter(tx, account, sent_bytes);
     }
 }
 
-/// Returns the size that `value` has in a log entry.
-pub(super) fn encoded_bytes(value: &impl Serialize) -> usize {
-    encode_as::<Proposal>(value).len()
+/// Returns the size that `decision` has in a log entry. A build that skips one of its fields gets
+/// another size, so every new field in a decision needs a feature level.
+fn encoded_bytes(decision: &Decision) -> usize {
+    encode_as::<Proposal>(decision).len()
 }
 
 /// Measures the rows that are written from now on for `account`, which has put `sent_bytes` into

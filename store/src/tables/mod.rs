@@ -66,9 +66,21 @@ pub struct CommittedEntry {
     pub position: Vec<u8>,
     /// The content of the entry.
     pub payload: Payload,
+    /// The length that the proposal has in the log, in bytes, or 0 for any other content. It may
+    /// include fields that this build has skipped.
+    pub proposal_bytes: usize,
 }
 
 impl CommittedEntry {
+    /// Returns an entry that was never encoded, such as one of a log in memory.
+    pub fn unencoded(index: u64, position: Vec<u8>, payload: Payload) -> Self {
+        let proposal_bytes = match &payload {
+            Payload::Proposal(proposal) => saltern_wire::encode(&**proposal).len(),
+            Payload::Blank | Payload::Membership(_) => 0,
+        };
+        Self { index, position, payload, proposal_bytes }
+    }
+
     fn is_tick(&self) -> bool {
         matches!(&self.payload, Payload::Proposal(proposal) if proposal.command == Command::Tick)
     }
@@ -652,7 +664,7 @@ fn apply_entry(
             (Ok(Reply::Done), Vec::new())
         }
         Payload::Proposal(proposal) => {
-            let applied = machine::apply(tx, item.index, proposal)?;
+            let applied = machine::apply(tx, item.index, proposal, item.proposal_bytes)?;
             // Subscribers keep the effects for a long time, so give them a vector without spare
             // capacity. The next entry reuses the buffer.
             (applied, tx.effects.split_off(0))

@@ -129,6 +129,17 @@ fn a_mine_value_counts_once_until_it_or_its_minion_is_deleted() {
 }
 
 #[test]
+fn a_field_that_this_build_skips_counts_as_it_does_for_a_later_build() {
+    let mut replica = enrolled(&TestStorage::memory());
+    let mut entry = replica.command_entry(report_mine(1, "a", Some(json!(1)), (1, 1)));
+    entry.proposal_bytes += PAYLOAD_BYTES;
+
+    replica.tables.apply(&[entry]).unwrap();
+
+    assert_eq!(payloads(&replica, &WEB), 1);
+}
+
+#[test]
 fn a_minion_is_credited_when_an_operator_clears_its_mine() {
     let mut replica = enrolled(&TestStorage::memory());
     replica.run(report_mine(1, "a", Some(json!(payload())), (1, 1))).unwrap();

@@ -117,7 +117,7 @@ impl TestReplica {
     pub fn entry(&mut self, payload: Payload) -> CommittedEntry {
         let index = self.next_index;
         self.next_index += 1;
-        CommittedEntry { index, position: format!("1.{index}").into_bytes(), payload }
+        CommittedEntry::unencoded(index, format!("1.{index}").into_bytes(), payload)
     }
 
     /// Applies `command` as the next log entry, and returns its reply and effects.

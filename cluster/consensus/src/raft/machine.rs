@@ -335,7 +335,11 @@ fn decode_entry(tables: &Tables, entry: &Entry) -> io::Result<CommittedEntry> {
             })?)
         }
     };
-    Ok(CommittedEntry { index, position: pack(&entry.log_id), payload })
+    let proposal_bytes = match &entry.payload {
+        EntryPayload::Normal(logged) => logged.len(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    };
+    Ok(CommittedEntry { index, position: pack(&entry.log_id), payload, proposal_bytes })
 }
 
 /// Splits the `ready` entries into batches of at most [`APPLY_BYTES_MAX`] bytes. A larger entry

@@ -220,11 +220,8 @@ impl MemoryReplica {
             actor,
             api_response: None,
         };
-        let item = CommittedEntry {
-            index,
-            position: index.to_be_bytes().to_vec(),
-            payload: Payload::Proposal(Arc::new(proposal)),
-        };
+        let payload = Payload::Proposal(Arc::new(proposal));
+        let item = CommittedEntry::unencoded(index, index.to_be_bytes().to_vec(), payload);
         cluster.log.push(item.clone());
 
         // A lagging master only adds the entry to its backlog.

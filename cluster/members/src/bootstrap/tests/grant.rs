@@ -93,7 +93,7 @@ impl FirstMaster {
     fn apply(&self, proposal: Proposal) -> Committed {
         let mut next = self.next_index.lock();
         let payload = Payload::Proposal(Arc::new(proposal));
-        let item = CommittedEntry { index: *next, position: next.to_be_bytes().to_vec(), payload };
+        let item = CommittedEntry::unencoded(*next, next.to_be_bytes().to_vec(), payload);
         *next += 1;
         let entry = self.tables.apply(&[item]).expect("the entry is applied").remove(0);
         Committed { revision: entry.revision, time: entry.time, applied: entry.applied }
