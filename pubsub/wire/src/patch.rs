@@ -236,6 +236,8 @@ pub fn may_reboot(keywords: &Map) -> bool {
 
 /// Returns the states for which a call of `function` with `keywords` needs a permission, because it
 /// applies a patch plan. This does not read the catalog.
+///
+/// The state machine calls this, so a change of its result needs a new feature level.
 pub(crate) fn applied_states(function: &str, keywords: &Map) -> Vec<&'static str> {
     if function != APPLY_PLAN || !is_patch(function, keywords) {
         return Vec::new();

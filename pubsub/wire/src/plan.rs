@@ -318,6 +318,8 @@ impl ResourceKind {
 /// Returns whether a call of `function` with `keywords` makes a plan, applies one or rolls one
 /// back. A stock minion is sent no other state run while it has such a job. Its requests for files
 /// do not name their job, so one run could be served the other's revisions (ADR 139).
+///
+/// The state machine calls this, so a change of its result needs a new feature level.
 pub fn needs_exact_revisions(function: &str, keywords: &Map) -> bool {
     matches!(function, PLAN | APPLY_PLAN)
         || (function == "state.apply" && keywords.contains_key(HEALTH_KEYWORD))

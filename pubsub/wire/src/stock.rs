@@ -23,6 +23,8 @@ pub const RECOMMENDED_ALIVE_INTERVAL: u64 = 5;
 pub const STOCK_KEY: &str = "__stock__";
 
 /// Returns whether Salt runs or renders states for a call of `function`.
+///
+/// The state machine calls this, so a change of its result needs a new feature level.
 pub fn is_state_run(function: &str) -> bool {
     function.starts_with("state.") && !matches!(function, "state.running" | CHECK)
 }

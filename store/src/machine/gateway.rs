@@ -28,6 +28,8 @@ use saltern_wire::{JobId, MinionId, Ordinal};
 /// The functions that make a stock minion request its pillar and keep it, although their jobs pin
 /// no revisions. The gateway cannot tell that request from the one of a state run, as it can for
 /// `saltutil.refresh_pillar`.
+///
+/// A change of this list needs a new feature level.
 const PILLAR_REFRESHES: [&str; 8] = [
     "grains.append",
     "grains.delkey",
@@ -121,7 +123,7 @@ pub(super) fn handle_revocation(
     let has_stock_key = record.stock.is_some() || record.parked.is_some();
     let Some(ordinal) = record.ordinal.filter(|_| has_stock_key) else { return Ok(()) };
 
-    // Nobody has paid for the claims.
+    // No account was charged for the claims, so none is credited.
     super::quota::without_meter(tx, |tx| gateway::delete_claims(&mut tx.overlay, ordinal));
     renew_publication_key(tx)
 }

@@ -1097,6 +1097,8 @@ pub fn opens_job(function: &str) -> bool {
 }
 
 /// Returns whether the runner `function` makes a plan and rolls it out. This reads no row.
+///
+/// The state machine calls this, so a change of its result needs a new feature level.
 pub fn starts_rollout(function: &str) -> bool {
     matches!(function, PATCH_RUN | ROLLOUT_RUN)
 }
