@@ -236,6 +236,7 @@ fn apply_proposal(
     tx.log_index = log_index;
     tx.effects.clear();
     tx.overtaken_count = 0;
+    tx.ignores_windows = false;
 
     // Minions cannot claim batch slots while nothing is committed, so a long gap since the previous
     // entry restarts the slots' timeouts.

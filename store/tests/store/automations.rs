@@ -599,6 +599,41 @@ fn only_failed_actions_are_retried_and_only_once() {
 }
 
 #[test]
+fn a_retry_does_not_lift_the_window_of_a_job_in_the_next_log_entry() {
+    let [apart, together] = [1, 2].map(|entries_per_call| {
+        let mut world = World::new(&json!({}));
+        let config = json!({
+            "windows": { "night": { "cron": "0 2 * * *", "seconds": 7200 } },
+            "reactor": [{ "shop": { "files": "a.sls", "window": "night" } }],
+        });
+        world.run(push(&config, None)).unwrap();
+
+        let retry = AutomationCommand::Retry { id: shop(), cause: cause(99), actions: Vec::new() };
+        let mut batch = job(world.replica.now, 1, &[1], 60_000);
+        batch.batched = true;
+        batch.cause = Some(cause(100));
+        let policy = saltern_model::batch::BatchPolicy {
+            size: "1".parse().unwrap(),
+            wait_ms: 0,
+            failhard: false,
+            slot_timeout_ms: 60_000,
+            ordered: false,
+        };
+        let open = JobCommand::OpenBatch { job: sign(&batch), policy };
+        let entries = [Command::Automation(retry), Command::Job(open)]
+            .map(|command| world.replica.command_entry(command));
+
+        for call in entries.chunks(entries_per_call) {
+            world.replica.tables.apply(call).unwrap();
+        }
+        assert!(world.replica.tables.open_jobs().contains(&batch.jid));
+        digest(&world.replica.tables)
+    });
+
+    assert_eq!(apart, together);
+}
+
+#[test]
 fn a_job_counts_as_failed_once_at_its_first_failed_minion() {
     let mut world = World::new(&json!({}));
     let jid = world.react(100, &[1, 2]);
