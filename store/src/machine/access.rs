@@ -174,7 +174,8 @@ pub(super) fn require_not_suspended(
     Err(AccessRefusal::TokenSuspended { name: actor.name.clone() }.into())
 }
 
-/// Deletes the tokens `ids`, and ends their work under the name `by`.
+/// Deletes the tokens `ids`, and ends their work under the name `by`. If one of them is an
+/// admin's, also deletes all join tokens (ADR 28).
 ///
 /// Fails only on a storage error.
 pub(super) fn revoke(
@@ -182,6 +183,12 @@ pub(super) fn revoke(
     ids: &[TokenId],
     by: &str,
 ) -> Result<(), StoreError> {
+    let mut rows = ids.iter().filter_map(|id| tx.index.access.get(id));
+    let has_admin = rows.any(|row| row.grant.role == Role::Admin);
+    if has_admin {
+        super::master::delete_all_join_tokens(tx)?;
+    }
+
     for id in ids {
         delete_token(tx, *id);
         super::automation::cancel_unclaimed(tx, *id)?;

@@ -240,15 +240,20 @@ fn put_users(
     by: &str,
 ) -> Result<(), StoreError> {
     let mut grants = BTreeMap::new();
+    let mut demotes_admin = false;
     for (id, row) in users {
         if let Some(former) = tx.index.access.get(&id).filter(|former| former.grant != row.grant) {
             // An admin's work is trusted in ways that no pattern allows, so none of it may go on.
             let was_admin = former.grant.role == Role::Admin;
+            demotes_admin |= was_admin && row.grant.role != Role::Admin;
             grants.insert(id, if was_admin { Grant::viewer() } else { row.grant.clone() });
         }
         access::put_token(tx, id, row);
     }
 
+    if demotes_admin {
+        super::master::delete_all_join_tokens(tx)?;
+    }
     if grants.is_empty() {
         return Ok(());
     }

@@ -14,6 +14,7 @@ use crate::error::StoreError;
 use crate::table::master::{self, JoinTokenRow, MasterRow};
 use crate::table::meta::{self, CaRow};
 use crate::table::timeline::{self, TimerKind};
+use crate::table::usable::UsableRows;
 use saltern_model::refusal::MasterRefusal;
 use saltern_wire::crypto::{PublicKey, Signed};
 use saltern_wire::limits::{MASTERS_MAX, NAME_BYTES_MAX};
@@ -428,6 +429,17 @@ pub(super) fn delete_join_token(
 ) {
     master::delete_token(&mut tx.overlay, secret_hash);
     timeline::delete(&mut tx.overlay, TimerKind::JoinToken, expires, secret_hash);
+}
+
+/// Deletes all join tokens. A bad row admits no master, and is skipped.
+///
+/// Fails if the table cannot be read.
+pub(super) fn delete_all_join_tokens(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
+    let tokens = master::all_tokens(&UsableRows::new(&tx.overlay))?;
+    for (secret_hash, expires) in tokens {
+        delete_join_token(tx, expires, &secret_hash);
+    }
+    Ok(())
 }
 
 /// Stores `next` as the planned master list, which then waits to be signed by the cluster's CA.

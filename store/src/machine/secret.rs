@@ -17,7 +17,7 @@ use super::{ApplyError, Transaction};
 use crate::command::{Reply, SecretCommand};
 use crate::error::StoreError;
 use crate::secret::DrawnSecret;
-use crate::table::{master, meta};
+use crate::table::meta;
 use saltern_model::refusal::{MasterRefusal, SecretRefusal};
 use saltern_wire::MasterId;
 use saltern_wire::crypto::PublicKey;
@@ -121,7 +121,9 @@ fn rotate(
         &mut tx.overlay,
         meta::SecretsRow { epoch, wanted: secrets.wanted, drawn: None },
     );
-    delete_join_tokens(tx)?;
+
+    // Join tokens are derived from the secret, so a removed master could compute them.
+    super::master::delete_all_join_tokens(tx)?;
     Ok(Reply::Done)
 }
 
@@ -298,14 +300,5 @@ pub(super) fn request_rotation(tx: &mut Transaction<'_>) -> Result<(), ApplyErro
         &mut tx.overlay,
         meta::SecretsRow { wanted: secrets.wanted.max(secrets.epoch) + 1, drawn: None, ..secrets },
     );
-    Ok(())
-}
-
-/// Deletes all join tokens. They are derived from the secret that all masters share, so a removed
-/// master could compute those that are still valid.
-fn delete_join_tokens(tx: &mut Transaction<'_>) -> Result<(), ApplyError> {
-    for (secret_hash, expires) in master::all_tokens(&tx.overlay)? {
-        super::master::delete_join_token(tx, expires, &secret_hash);
-    }
     Ok(())
 }

@@ -387,6 +387,20 @@ fn invalid_duplicate_and_excess_tokens_are_refused() {
 }
 
 #[test]
+fn only_revoking_an_admin_deletes_the_join_tokens() {
+    let mut replica = replica_with_tokens(&TestStorage::memory());
+    let join = MasterCommand::Token { secret_hash: [5; 32], ttl_ms: 3_600_000, uses: 1 };
+    replica.run_as(bearer(3, "ann"), Command::Master(join)).unwrap();
+
+    for (number, is_kept) in [(1, true), (2, true), (3, false)] {
+        let revoke = Command::Access(AccessCommand::Revoke { id: token(number).id });
+        replica.run_as(root(), revoke).unwrap();
+
+        assert_eq!(replica.tables.join_token_expiry(&[5; 32]).unwrap().is_some(), is_kept);
+    }
+}
+
+#[test]
 fn api_tokens_and_join_tokens_are_stored_separately() {
     for storage in TestStorage::both() {
         let mut replica = replica_with_tokens(&storage);

@@ -337,3 +337,19 @@ fn a_quota_limits_sign_ins_unless_they_change_permissions_or_are_those_of_an_adm
     assert_eq!(allowance(log_in("operator1", &["web"], 3)), Allowance::Unlimited);
     assert_eq!(allowance(log_in("ann", &["ops"], 3)), Allowance::Unlimited);
 }
+
+#[test]
+fn a_user_who_is_no_longer_an_admin_leaves_no_join_token() {
+    let admin = "groups: [web], role: admin";
+    let stranger = "groups: [other], role: viewer";
+    for (rule, is_kept) in [(admin, true), (WEB, false), (stranger, false)] {
+        let mut replica = signed_in(&TestStorage::memory(), &[admin]);
+        let join = MasterCommand::Token { secret_hash: [5; 32], ttl_ms: 3_600_000, uses: 1 };
+        replica.run_as(operator1(), Command::Master(join)).unwrap();
+
+        replica.run(set_rules(&[rule])).unwrap();
+
+        let expiry = replica.tables.join_token_expiry(&[5; 32]).unwrap();
+        assert_eq!(expiry.is_some(), is_kept, "{rule}");
+    }
+}

@@ -91,8 +91,8 @@ pub async fn create_token(
     if replica.tables().join_token_expiry(&token::secret_hash(&secret))?.is_none() {
         // The message means that the first attempt's token has become invalid.
         let message = "the join token that this request created is no longer valid, because the \
-                       cluster encryption key was rotated; create a new one with `saltern cluster \
-                       join-token`";
+                       cluster encryption key was rotated or an admin has lost access; create a \
+                       new one with `saltern cluster join-token`";
         return Err(ApiError::new(ApiErrorCode::Conflict, message));
     }
 

@@ -161,6 +161,13 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
             let response = session.client.send(RevokeToken { id: token }).await?;
             let revoked: TokenRecord = session.unwrap_response(response)?;
             session.screen.note(&format!("Revoked token {} ({}).", revoked.name, revoked.id))?;
+            if revoked.grant.role == Role::Admin {
+                session.screen.note("All unused join tokens are now invalid too.")?;
+            }
+            session.screen.note(
+                "This does not undo its changes. If it has leaked, see runbook/leaked-token.md in \
+                 the documentation.",
+            )?;
             session.screen.show(&token_list(&[revoked]))?;
         }
         TokenCommand::Whoami => {
