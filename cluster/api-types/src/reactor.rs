@@ -263,6 +263,7 @@ pub fn skip_text(reason: SkipReason) -> &'static str {
         SkipReason::WindowClosed => "window closed",
         SkipReason::UnfinishedRollout => "earlier rollout still open or frozen",
         SkipReason::OverQuota => "sender over its quota",
+        SkipReason::KeyNotAccepted => "sender's key no longer accepted",
     }
 }
 

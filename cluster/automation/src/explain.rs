@@ -88,6 +88,9 @@ fn describe_skip(reason: SkipReason, row: Option<&Automation>, event: &Event) ->
         SkipReason::OverQuota => {
             "the sender behind the event had used up its quota; see `saltern doctor`".into()
         }
+        SkipReason::KeyNotAccepted => {
+            "the key of the minion behind the event had been rejected or deleted".into()
+        }
         SkipReason::Missed
         | SkipReason::MaxRunning
         | SkipReason::WindowClosed

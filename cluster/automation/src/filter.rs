@@ -250,6 +250,15 @@ pub(crate) fn is_about_key(event: &Event) -> bool {
     KEY_TAGS.contains(&event.tag.as_str())
 }
 
+/// Returns why no rule may react to `event` now, if the minion that has triggered it has lost its
+/// key. The event may have waited for a paused rule since before the minion was locked out.
+///
+/// The events of a key are exempt, because they report the keys that are not accepted too.
+pub(crate) fn lost_key(tables: &Tables, event: &Event) -> Option<SkipReason> {
+    let minion = triggering_minion(event).filter(|_| !is_about_key(event))?;
+    tables.ordinal_of(&minion).is_none().then_some(SkipReason::KeyNotAccepted)
+}
+
 /// Returns why no rule may react to `event` now, if its payer has used up its quota. The margin
 /// leaves room for the reactions to the last events that the masters have accepted from it.
 pub(crate) fn exceeded_quota(replica: &dyn Replica, event: &Event) -> Option<SkipReason> {
@@ -287,5 +296,7 @@ pub(crate) fn skip_reason(
     if !filter.allows_sender(tables, event)? {
         return Ok(Some(SkipReason::Sender));
     }
-    Ok(exceeded_limit(event, rule.max_age_ms, tables.clock().age(event.time, now)))
+
+    let age = tables.clock().age(event.time, now);
+    Ok(lost_key(tables, event).or_else(|| exceeded_limit(event, rule.max_age_ms, age)))
 }

@@ -6,7 +6,7 @@
 
 use crate::context::Context;
 use crate::explain::find_event;
-use crate::filter::{TagPattern, cause_of};
+use crate::filter::{TagPattern, cause_of, lost_key};
 use crate::kinds::phases::values::Values;
 use crate::reaction::{self, Call};
 use crate::senders::excludes_sender;
@@ -70,6 +70,14 @@ pub(crate) async fn retry(
             "rule {id} no longer handles event {cursor} from {}, so nothing was retried; check \
              the rule's tag and its `from`",
             event.sender()
+        );
+        return Err(ApiError::new(ApiErrorCode::Conflict, message));
+    }
+
+    if lost_key(tables, &event).is_some() {
+        let message = format!(
+            "the key of the minion behind event {cursor} is no longer accepted, so nothing was \
+             retried; run the action by hand if you still want it"
         );
         return Err(ApiError::new(ApiErrorCode::Conflict, message));
     }

@@ -2,7 +2,7 @@
 //! nothing.
 
 use crate::context::{Blocked, Context};
-use crate::filter::{EventFilter, TagPattern, exceeded_limit, sender_name, skip_reason};
+use crate::filter::{EventFilter, TagPattern, exceeded_limit, lost_key, sender_name, skip_reason};
 use crate::kinds::phases::timer::Timer;
 use crate::kinds::phases::values::{self, Values};
 use crate::kinds::phases::{self, Exits, Position, due_tag};
@@ -208,7 +208,8 @@ impl Replay<'_> {
         let exits = Exits::new(context.tables(), &definition.id, self.rule, self.timer.position)?;
         let Some((transition, shown)) = exits.find(context.tables(), event)? else { return Ok(()) };
 
-        let skipped = exceeded_limit(event, None, Duration::ZERO);
+        let skipped = lost_key(context.tables(), event)
+            .or_else(|| exceeded_limit(event, None, Duration::ZERO));
         let mut trial = Trial { event: event.clone(), skipped, phase: None, actions: Vec::new() };
         if skipped.is_none() {
             self.values.expire(event.time);

@@ -2,9 +2,9 @@
 
 use super::rules::{errors, event_from};
 use super::*;
-use crate::filter::{EventFilter, cause_of, triggering_minion};
+use crate::filter::{EventFilter, cause_of, lost_key, triggering_minion};
 use saltern_model::automation::DefinitionKind;
-use saltern_store::command::{MinionCommand, MinionEvents, ProposedEvent};
+use saltern_store::command::{KeyCommand, MinionCommand, MinionEvents, ProposedEvent};
 use saltern_wire::RequestId;
 use saltern_wire::event::Origin;
 use saltern_wire::limits::MINION_ID_BYTES_MAX;
@@ -26,6 +26,11 @@ impl World {
         let committed = self.replica.apply(Command::Minion(MinionCommand::Events { calls }), None);
         committed.applied.unwrap();
         Cursor { revision: committed.revision.0, position: 0 }
+    }
+
+    fn reject_web_2(&self) {
+        let reject = |keys| KeyCommand::Reject { keys, by: "root".into() };
+        self.replica.decide(reject, &minion("web-2"), &Identity::from_seed([12; 32])).unwrap();
     }
 }
 
@@ -248,4 +253,48 @@ async fn only_a_rule_that_minions_can_trigger_without_from_gets_a_warning() {
     assert_eq!(warnings.len(), 2, "{warnings:?}");
     assert!(text_of("open").contains("it has no `from`, so the calls of job.sls"));
     assert!(text_of("shop").contains("its value load has no `from`"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_waiting_events_of_a_rejected_minion_are_skipped() {
+    let world = World::new(&shop("shop/*", json!({ "files": "job.sls", "from": "web-*" })));
+    let rejected = world.send_from("web-2", "shop/order");
+    let accepted = world.send_from("web-1", "shop/order");
+    world.reject_web_2();
+
+    let _driver = world.start();
+    pass(1).await;
+
+    assert_eq!(world.record(rejected).skipped, Some(SkipReason::KeyNotAccepted));
+    assert_eq!(world.causes(), [accepted]);
+    assert_eq!(lost_key(world.replica.tables(), &event_from("web-2", "salt/key")), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_waiting_event_of_a_rejected_minion_ends_no_phase() {
+    let value = json!({ "tag": "load", "from": "web-*" });
+    let world = World::new(&phased(value, json!({ "event": "shop", "from": "web-*" })));
+    let event = world.send_from("web-2", "shop");
+    world.reject_web_2();
+
+    let _driver = world.start();
+    pass(1).await;
+
+    assert_eq!(world.record(event).skipped, Some(SkipReason::KeyNotAccepted));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_reaction_to_an_event_of_a_rejected_minion_is_not_retried() {
+    let world = World::new(&shop("shop/*", json!({ "files": "broken.sls", "from": "web-*" })));
+    let driver = world.start();
+    let event = world.send_from("web-2", "shop/order");
+    pass(1).await;
+    *world.renderer.is_repaired.lock() = true;
+    world.reject_web_2();
+
+    let request = RequestId::from_bytes([1; 16]);
+    let retried = driver.automations.retry(admin("ann"), &id("shop"), event, request).await;
+
+    assert!(retried.unwrap_err().message.contains("is no longer accepted"));
+    assert!(world.opened().is_empty());
 }

@@ -84,6 +84,8 @@ pub enum SkipReason {
     OverQuota,
     /// An earlier rollout of a schedule was still open, or had stopped and was not unfrozen.
     UnfinishedRollout,
+    /// The key of the minion behind the event had been rejected or deleted since.
+    KeyNotAccepted,
 }
 
 /// The stored record of what one rule did about one event.

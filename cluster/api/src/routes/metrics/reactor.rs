@@ -38,7 +38,7 @@ struct ReasonLabels {
 }
 
 /// Every reason for skipping an event, with its label.
-const SKIP_REASONS: [(SkipReason, &str); 7] = [
+const SKIP_REASONS: [(SkipReason, &str); 8] = [
     (SkipReason::Sender, "sender"),
     (SkipReason::OnceWithin, "once_within"),
     (SkipReason::MaxAge, "max_age"),
@@ -46,6 +46,7 @@ const SKIP_REASONS: [(SkipReason, &str); 7] = [
     (SkipReason::ChainTooLong, "chain_too_long"),
     (SkipReason::Gap, "gap"),
     (SkipReason::OverQuota, "over_quota"),
+    (SkipReason::KeyNotAccepted, "key_not_accepted"),
 ];
 
 /// The label of every reason for a pause.
@@ -182,7 +183,8 @@ fn register_totals(registry: &mut Registry, rules: &[&Automation]) {
         "reactor_events_skipped",
         "The number of matching events that a reactor rule has skipped since it was defined. The \
          label `reason` is `sender`, `once_within`, `max_age`, `own_cause`, `chain_too_long`, \
-         `over_quota` or `gap`. A gap counts once, however many events were deleted",
+         `over_quota`, `key_not_accepted` or `gap`. A gap counts once, however many events were \
+         deleted",
         skipped,
     );
 }

@@ -14,7 +14,7 @@ use super::feed::{Feed, just_before, read_page, skip_gap};
 use super::step::{StepBuilder, skip, without_event};
 use super::{Blocked, Kind, Next, step_from};
 use crate::context::Context;
-use crate::filter::{EventFilter, TagPattern, cause_of, exceeded_limit, exceeded_quota};
+use crate::filter::{EventFilter, TagPattern, cause_of, exceeded_limit, exceeded_quota, lost_key};
 use crate::reaction::{self, Call};
 use saltern_model::automation::definition::{PhasedRule, Transition, Trigger};
 use saltern_model::automation::reaction::ActionSource;
@@ -331,7 +331,8 @@ impl Exit<'_> {
         let cause = cause_of(&definition.id, self.event);
         let mut builder = StepBuilder::new(context.tables(), row);
         let age = context.tables().clock().age(self.event.time, now);
-        let skipped = exceeded_limit(self.event, None, age)
+        let skipped = lost_key(context.tables(), self.event)
+            .or_else(|| exceeded_limit(self.event, None, age))
             .or_else(|| exceeded_quota(&*context.replica, self.event));
         if let Some(reason) = skipped {
             builder.push(skip(cause, reason))?;

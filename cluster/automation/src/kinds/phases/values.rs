@@ -3,7 +3,7 @@
 //! The numbers are never stored. A new leader rebuilds them from the events.
 
 use crate::context::Blocked;
-use crate::filter::{EventFilter, sender_name};
+use crate::filter::{EventFilter, lost_key, sender_name};
 use crate::kinds::read_page;
 use saltern_model::automation::definition::PhasedRule;
 use saltern_model::event::Event;
@@ -107,6 +107,7 @@ impl Values {
         let sources = rule.values.values().zip(filters);
         for ((source, filter), samples) in sources.zip(self.samples.values_mut()) {
             if filter.matches(tables, event)?
+                && lost_key(tables, event).is_none()
                 && let Some(number) = number_at(&event.data, &source.key)
             {
                 let expires = event.time.plus(Duration::from_millis(source.fresh_ms));
