@@ -212,8 +212,9 @@ impl Sources {
     /// The caller must have held the guard from [`Files::block_collection`] since before it wrote
     /// the new sources' git objects.
     ///
-    /// Fails with `Conflict` if sources of the same kind were changed meanwhile, with `Invalid` if
-    /// the revision fails its checks, or if it cannot be replicated and committed.
+    /// Fails with `Conflict` if sources of the same kind were changed meanwhile or an operator
+    /// changes a frozen environment, with `Invalid` if the revision fails its checks, or if it
+    /// cannot be replicated and committed.
     pub(crate) async fn publish(&self, change: SourceChange) -> Result<PushResult, ApiError> {
         let mut attempt = 1;
         loop {

@@ -156,7 +156,7 @@ impl Sources {
     /// Fails if the environment is frozen. The state machine would refuse the change too,
     /// but only after it was replicated, and with an audit entry for each attempt.
     ///
-    /// An operator gets `Invalid`. A watcher, which has no `actor`, gets `Busy` and tries again.
+    /// An operator gets `Conflict`. A watcher, which has no `actor`, gets `Busy` and tries again.
     pub(crate) fn require_not_frozen(
         &self,
         tree: TreeKind,
@@ -165,7 +165,7 @@ impl Sources {
     ) -> Result<(), ApiError> {
         let record = self.consensus().tables().environment(tree, environment);
         let Some(notice) = record.and_then(|record| record.freeze_notice()) else { return Ok(()) };
-        let code = if actor.is_some() { ApiErrorCode::Invalid } else { ApiErrorCode::Busy };
+        let code = if actor.is_some() { ApiErrorCode::Conflict } else { ApiErrorCode::Busy };
         Err(ApiError::new(code, notice))
     }
 

@@ -63,6 +63,23 @@ async fn a_change_based_on_an_outdated_source_is_a_conflict() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_push_to_a_frozen_environment_is_a_conflict() {
+    let fixture = Fixture::start().await;
+    fixture.publish(SourceKind::Push, &[("motd", "first")]).await.unwrap();
+    let actor = pusher_with(Grant::admin()).actor;
+    let request = RequestId::from_bytes([1; 16]);
+    let files = &fixture.cluster.files;
+    let base = Environment::base();
+    files.freeze(actor.clone(), fixture.tree, base, "audit".into(), request).await.unwrap();
+
+    let change = fixture.change(SourceKind::Push, &[("motd", "late")]);
+    let pushed = fixture.sources.publish(SourceChange { actor: Some(actor), ..change }).await;
+
+    let error = pushed.unwrap_err();
+    assert!(error.code == ApiErrorCode::Conflict && error.message.contains("frozen"), "{error:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn concurrent_changes_of_different_kinds_both_take_effect() {
     let fixture = Fixture::start().await;
 

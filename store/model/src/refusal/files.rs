@@ -112,9 +112,7 @@ pub enum FilesRefusal {
 impl FilesRefusal {
     pub(super) fn kind(&self) -> RefusalKind {
         match self {
-            Self::Frozen { .. } | Self::InvalidSources { .. } | Self::BinaryPushed => {
-                RefusalKind::Invalid
-            }
+            Self::InvalidSources { .. } | Self::BinaryPushed => RefusalKind::Invalid,
             Self::Protected { .. } | Self::NotProtectable { .. } => RefusalKind::Invalid,
             Self::BinaryNotFound { .. }
             | Self::NotStaged { .. }
@@ -125,6 +123,7 @@ impl FilesRefusal {
             | Self::RevisionTooOld { .. } => RefusalKind::NotFound,
             Self::ChangedMeanwhile { .. }
             | Self::RemovedMeanwhile { .. }
+            | Self::Frozen { .. }
             | Self::TooManyEnvironments { .. }
             | Self::ReservedForAdmins { .. }
             | Self::ShareUsed { .. } => RefusalKind::Conflict,
