@@ -198,8 +198,8 @@ fn unconfirmed_error(error: ProposeError) -> HttpError {
         | ProposeError::OverQuota(_) => HttpError::new(
             ApiErrorCode::NoQuorum,
             "no quorum: a majority of the masters did not confirm that this master's data is \
-             current; use another master, or omit --consistent (`consistent` in the API) to \
-             accept possibly stale data",
+             current; use another master or, if you have passed --consistent (`consistent` in the \
+             API), omit it to accept possibly stale data",
         ),
     }
 }
