@@ -422,6 +422,15 @@ impl Problem {
     }
 }
 
+/// Returns the reason of `status` after its state, unless the reason already begins with that.
+fn state_and_reason(status: &MissingMinion) -> String {
+    let state = progress_word(status.state);
+    if status.reason.starts_with(state) {
+        return status.reason.clone();
+    }
+    format!("{state}: {}", status.reason)
+}
+
 /// The output of `job why`: the failed and the missing minions, with the reasons.
 struct ProblemsPage(Vec<Problem>);
 
@@ -439,7 +448,7 @@ impl Printable for ProblemsPage {
             let state = progress_word(status.state);
             let text = match retcode {
                 Some(retcode) => format!("{state} with return code {retcode}\n{}", status.reason),
-                None => format!("{state}: {}", status.reason),
+                None => state_and_reason(status),
             };
             nested::entry(status.minion.as_str(), &text.into(), nested::SALT)
         };
@@ -452,9 +461,7 @@ impl Printable for ProblemsPage {
             return None;
         }
 
-        let describe = |Problem { status, .. }: &Problem| {
-            format!("{}: {}", progress_word(status.state), status.reason)
-        };
+        let describe = |Problem { status, .. }: &Problem| state_and_reason(status);
         let texts: Vec<String> = self.0.iter().map(describe).collect();
         let minions = self.0.iter().map(|problem| &problem.status.minion);
         let groups = group_by_reason(texts.iter().map(String::as_str).zip(minions), Extent::Short);
@@ -594,6 +601,19 @@ mod tests {
             scheduled: None,
             returners: Vec::new(),
             trace: None,
+        }
+    }
+
+    #[test]
+    fn a_reason_names_the_state_once() {
+        for (state, reason, expected) in [
+            (Progress::Expired, "expired", "expired"),
+            (Progress::Skipped, "skipped: failhard", "skipped: failhard"),
+            (Progress::Waiting, "not delivered yet", "waiting: not delivered yet"),
+        ] {
+            let status = MissingMinion::new(MinionId::new("web-a").expect("an id"), state, reason);
+
+            assert_eq!(state_and_reason(&status), expected);
         }
     }
 
