@@ -108,10 +108,10 @@ pub enum IgnoreReason {
     /// The job targets only other minions.
     #[error("the job targets other minions, so this minion ignores it; no action is needed")]
     ForOthers,
-    /// The deadline for accepting the job has passed.
+    /// The deadline for accepting the job may have passed while the agent was stalled.
     #[error(
-        "the job expired before this minion received it, so it did not run here; submit it again \
-         if it is still needed"
+        "the job may have expired while this minion was stalled, so it has not started; a master \
+         offers it again if it has not expired, so see `saltern job why` before you repeat it"
     )]
     Expired,
     /// The job was offered to this minion before.

@@ -81,7 +81,8 @@ pub enum IgnoreCause {
     OtherGeneration,
     /// The minion had not been told that its key is accepted.
     NotAccepted,
-    /// The job's time to live had run out.
+    /// The offer's remaining time may have run out while the agent was stalled. The offer may also
+    /// have been a fresh one, so the job can still be open.
     Expired,
     /// The job is older than the records in the minion's journal.
     TooOld,
@@ -98,7 +99,7 @@ impl IgnoreCause {
             Self::Unverified => "the minion cannot verify its signature",
             Self::OtherGeneration => "the cluster was restored or recovered in the meantime",
             Self::NotAccepted => "the minion did not know that its key is accepted",
-            Self::Expired => "it had expired when it arrived",
+            Self::Expired => "the minion was stalled, and could not tell whether it had expired",
             Self::TooOld => "it is too old for the minion to know whether it has already run",
             Self::JournalLost => "the minion's record of its jobs is damaged",
             Self::Busy => "the minion was running too many jobs",

@@ -335,6 +335,9 @@ pub fn missing(
     };
     let reason = match (&activity, ignored) {
         (Some(activity), _) => format!("delivered, still {activity}"),
+        (None, Some(cause)) if progress == Progress::Waiting && !cause.is_final() => {
+            format!("ignored, because {}; it can still start at a later offer", cause.text())
+        }
         (None, Some(cause)) => format!("ignored, because {}", cause.text()),
         (None, None) if is_unstarted && tables.is_suspended(&jid) => {
             "suspended: the masters' clocks have jumped".into()

@@ -119,6 +119,27 @@ async fn a_freeze_is_published_at_once_and_spares_other_minions() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_job_that_a_stalled_minion_has_ignored_can_still_start() {
+    use saltern_wire::agent::{AgentReport, IgnoreCause};
+
+    let cluster = SessionTestCluster::new(1).await;
+    let (mut minion, _) = cluster.join(0, "web").await;
+    let jid = cluster.submit(0, "*", 60_000).await;
+    minion.wait_for_offer().await;
+
+    let ignored = vec![(jid, IgnoreCause::Expired)];
+    minion.send(ToMaster::Report(AgentReport { number: 1, ignored, ..Default::default() })).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+
+    let master = &cluster.masters[0];
+    let replica = master.consensus.replica();
+    let all = crate::watch::Returns::All(1 << 20);
+    let view = crate::watch::job_view(replica.tables(), &master.presence, jid, &all);
+    let reason = &view.unwrap().unwrap().missing[0].reason;
+    assert!(reason.ends_with("it can still start at a later offer"), "{reason}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn every_master_tells_why_a_minion_has_ignored_a_job() {
     use saltern_wire::agent::{AgentReport, IgnoreCause};
 
