@@ -85,7 +85,7 @@ impl PlanOutline {
 
 /// Returns the title of `job`, such as `pkg.install nginx on web-*`.
 pub(super) fn job_title(job: &JobSummary) -> String {
-    // The target of a plan's application is usually `*`, which stands for the plan's minions.
+    // The target of a plan's application can match minions that are not in the plan.
     let minions = if job.function == APPLY_PLAN {
         plural(job.targeted, "minion")
     } else {

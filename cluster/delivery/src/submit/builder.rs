@@ -30,6 +30,7 @@ use saltern_wire::pillar::PillarVersion;
 use saltern_wire::plan::{DEPLOY, DEPLOY_TTL_MS};
 use saltern_wire::sealed_call::texts_of;
 use saltern_wire::sensitive::{self, Sensitive};
+use saltern_wire::target::Target;
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::value::MASK;
 use saltern_wire::{JobId, LogicalTime, Map};
@@ -213,6 +214,12 @@ impl Jobs {
             unmatched.sort();
             unmatched.dedup();
         }
+
+        // Here `*` stands for the plan's minions, and must not be recorded as the whole fleet.
+        let target = match &planned {
+            Some(planned) if target == Target::glob("*") => planned.target.clone(),
+            Some(_) | None => target,
+        };
         let provenance = match planned {
             Some(planned) => provenance.applying(planned),
             None => provenance,

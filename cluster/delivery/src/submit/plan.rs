@@ -28,6 +28,8 @@ pub(super) struct PlanProperties {
     jid: JobId,
     /// The time at which the plan was made.
     opened: LogicalTime,
+    /// The target for which the plan was made.
+    pub target: Target,
     pub revisions: Revisions,
     /// Whether an admin made the plan. An operator's `pillar=` argument does not become trusted
     /// just because an admin applies the plan.
@@ -127,6 +129,7 @@ pub(super) fn fill_in_from_plan(
     Ok(Some(PlanProperties {
         jid,
         opened: plan.opened,
+        target: plan.job.target,
         revisions,
         by_admin: plan.job.by_admin,
         removed,
@@ -303,6 +306,13 @@ mod tests {
         consensus.enrol(&MinionId::new("db-1").expect("an id"), &Identity::from_seed([2; 32]));
         let plan = submit(1, "web-2", PLAN, Vec::new()).await.expect("a plan").0.jid;
         let wide_plan = submit(3, "*", PLAN, Vec::new()).await.expect("a plan").0.jid;
+
+        // A job for all of the plan's minions has the plan's target.
+        let applied = submit(6, "*", APPLY_PLAN, vec![plan.to_string().into()]).await;
+        let jid = applied.expect("a job").0.jid;
+        let replica = consensus.replica();
+        let job = replica.tables().job(&jid).expect("readable").expect("stored").job;
+        assert_eq!(job.target, Target::glob("web-2"));
 
         // Delete the planned minion's key, and accept it again.
         tokio::time::sleep(Duration::from_secs(1)).await;
