@@ -349,6 +349,54 @@ impl LastGood {
         self.shrink();
     }
 
+    /// Takes the `undone` run out of the record, as if it had failed. `former` is the record as
+    /// [`Self::begin`] has left it for that run.
+    ///
+    /// Later runs at other revisions stay. Those of their SLS that the undo has `changed` become
+    /// unknown, unless they are back at their former revisions.
+    pub fn withdraw(
+        &mut self,
+        undone: &GoodRun,
+        former: &Self,
+        changed: &BTreeSet<(String, String)>,
+    ) {
+        let mut later = std::mem::replace(self, former.clone());
+        let mut listed = Vec::from_iter(later.runs.iter().flat_map(GoodRun::to_unknown));
+        listed.extend(later.unknown.iter().cloned());
+        let mut lost = BTreeSet::from_iter(
+            later.unknown.iter().map(|sls| (sls.environment.to_string(), sls.name.clone())),
+        );
+
+        later.supersede(undone, |run, _| run.has_commits_of(undone));
+        for run in later.runs {
+            // The rest of a highstate must not replace the former one.
+            let plain = GoodRun { is_highstate: false, saltenv: None, ..run.clone() };
+            if former.contains(&plain) {
+                continue;
+            }
+
+            for (environment, name) in run.all_sls() {
+                let is_as_before = former.runs.iter().any(|earlier| {
+                    earlier.has_sls(environment, name) && earlier.has_commits_of(&run)
+                });
+                let sls = (environment.to_string(), name.clone());
+                if changed.contains(&sls) && !is_as_before {
+                    lost.insert(sls);
+                }
+            }
+            self.merge(if run.has_commits_of(undone) { plain } else { run });
+        }
+        self.forget(&lost);
+
+        // No SLS may vanish from the record.
+        listed.retain(|UnknownSls { environment, name, .. }| {
+            let is_same = |sls: &UnknownSls| sls.environment == *environment && sls.name == *name;
+            !self.has_good_run(environment, name) && !self.unknown.iter().any(is_same)
+        });
+        self.add_unknown(listed);
+        self.shrink();
+    }
+
     /// Returns whether the SLS `name` of `environment` has a recorded run.
     pub fn has_good_run(&self, environment: &Environment, name: &str) -> bool {
         self.runs.iter().any(|run| run.has_sls(environment, name))
@@ -699,6 +747,30 @@ mod tests {
         assert_eq!(unknown(&record), ["app"]);
         record.merge(run("app", 3, 1));
         assert!(record.unknown.is_empty());
+    }
+
+    #[test]
+    fn an_undone_run_gives_way_to_the_former_runs_but_not_to_later_ones() {
+        let good = highstate("app,db", 1, 1);
+        let bad = highstate("app,db", 2, 1);
+        let changed = BTreeSet::from([("base".to_owned(), "app".to_owned())]);
+
+        for (later, left, left_unknown) in [
+            (None, vec![good.clone()], ""),
+            (Some(run("motd", 2, 1)), vec![good.clone(), run("motd", 2, 1)], ""),
+            (Some(good.clone()), vec![good.clone()], ""),
+            (Some(run("db", 3, 1)), vec![highstate("app/db", 1, 1), run("db", 3, 1)], ""),
+            (Some(highstate("app,db", 3, 1)), vec![highstate("db/app", 3, 1)], "app"),
+        ] {
+            let former = merged([good.clone()]);
+            let mut record = merged([good.clone(), bad.clone()].into_iter().chain(later.clone()));
+
+            record.withdraw(&bad, &former, &changed);
+
+            record.check().unwrap();
+            assert_eq!(record.runs, left, "{later:?}");
+            assert_eq!(unknown(&record).join(","), left_unknown, "{later:?}");
+        }
     }
 
     #[test]

@@ -218,3 +218,35 @@ async fn every_form_of_apply_undoes_a_failed_run_on_request() -> anyhow::Result<
     shell.check_output("saltern undo last --yes", 2, &["no minion has changes"])?;
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_undo_restores_the_last_good_run() -> anyhow::Result<()> {
+    let shop = Shop::start().await?;
+    let shell = &shop.shell;
+    shop.apply()?;
+    let good = shell.run("saltern files log | awk 'NR == 2 { print $1 }'")?;
+    shop.push("two", "")?;
+    shop.apply()?;
+
+    shell.run("saltern undo last --yes")?;
+
+    shell.retry(&format!("saltern minion revisions --lacking {good}"))?;
+    shell.check_output("saltern minion revisions --lacking", 1, &["lacking on 2 of 2"]).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_current_revision_runs_again_after_the_undo_of_a_staged_one() -> anyhow::Result<()> {
+    let shop = Shop::start().await?;
+    let shell = &shop.shell;
+    shop.apply()?;
+    shell.run("saltern files protect")?;
+    shop.push("two", "")?;
+    shell.run("saltern apply '*' shop --staged files/base --yes")?;
+    shell.check_output("saltern run '*' state.apply shop", 1, &["would take SLS 'shop' back"])?;
+
+    shell.run("saltern undo last --yes")?;
+
+    shell.run("saltern run '*' state.apply shop")?;
+    assert_eq!(shop.contents()?, "one new one new");
+    Ok(())
+}

@@ -5,7 +5,9 @@
 
 use super::apply::Applying;
 use super::engine::Engine;
+use super::plan::SlsUseChanges;
 use super::prefetch::environment_of;
+use super::undo::FormerRevisions;
 use crate::undo::holds::{self, RunRevisions};
 use saltern_sls::BASE;
 use saltern_sls::compile::Low;
@@ -14,7 +16,6 @@ use saltern_wire::files::TreeKind;
 use saltern_wire::last_good::{DatedRevision, GoodRun, LastGood, LastGoodReport};
 use saltern_wire::session::Call;
 use saltern_wire::{ClusterId, Value};
-use std::collections::BTreeSet;
 
 /// The verbs whose states come from their arguments instead of the state tree.
 const AD_HOC_VERBS: [&str; 4] = ["single", "high", "template", "template_str"];
@@ -50,15 +51,28 @@ impl ClusterRun {
 impl Applying<'_> {
     /// Notes that the run is about to apply `low`, and marks the SLS that are new or that it takes
     /// back as unknown. Must be called before the first state, since the run may be killed.
-    pub(super) fn begin_cluster_run(&mut self, low: &Low) {
+    ///
+    /// The undo journal gets the resulting record, and the changes that the run has made to the
+    /// `sls_uses`.
+    pub(super) fn begin_cluster_run(&mut self, low: &Low, sls_uses: SlsUseChanges) {
         self.cluster_run = self.describe_cluster_run(low);
-        if let Some(ClusterRun { founding_cluster, run, used_pillar, is_rollback, .. }) =
+        let Some(ClusterRun { founding_cluster, run, used_pillar, is_rollback, .. }) =
             &self.cluster_run
-        {
-            self.engine.update_last_good(*founding_cluster, |record| {
-                record.begin(run, used_pillar, *is_rollback)
-            });
-        }
+        else {
+            return;
+        };
+
+        self.engine.update_last_good(*founding_cluster, |record| {
+            record.begin(run, used_pillar, *is_rollback);
+            if let Some(recording) = self.engine.recording() {
+                recording.keep_former(FormerRevisions {
+                    founding_cluster: *founding_cluster,
+                    run: run.clone(),
+                    last_good: record.clone(),
+                    sls_uses,
+                });
+            }
+        });
     }
 
     /// Notes that the states of `run` have finished. A state with its own `test` argument has only
@@ -138,17 +152,19 @@ impl Engine {
         Some(dated)
     }
 
-    /// Records that the host no longer has the `undone` SLS at their last good revisions.
-    pub(super) fn forget_good_runs(&self, undone: &BTreeSet<(String, String)>) {
-        let revisions = self.run_context.remote.as_ref().and_then(|remote| remote.revisions().ok());
-        if let Some(ages) = revisions.and_then(|revisions| revisions.ages.as_deref()) {
-            self.update_last_good(ages.founding_cluster, |record| record.forget(undone));
-        }
+    /// Returns the founding id of the cluster, or `None` if the run has no revisions from one.
+    pub(super) fn founding_cluster(&self) -> Option<ClusterId> {
+        let revisions = self.run_context.remote.as_ref()?.revisions().ok()?;
+        Some(revisions.ages.as_deref()?.founding_cluster)
     }
 
     /// Applies `change` to the host's record, and passes the result to the agent. The agent lets a
     /// run wait briefly for a new record, and then repeats the report by itself.
-    fn update_last_good(&self, founding_cluster: ClusterId, change: impl FnOnce(&mut LastGood)) {
+    pub(super) fn update_last_good(
+        &self,
+        founding_cluster: ClusterId,
+        change: impl FnOnce(&mut LastGood),
+    ) {
         let report = |record: LastGood| {
             let Some(masters) = &self.run_context.templates.masters else { return };
             let call = Call::LastGood(Box::new(LastGoodReport { record, replaces: None }));

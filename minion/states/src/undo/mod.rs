@@ -4,6 +4,7 @@
 //!   DATA_DIR/undo/JID/log              what each state of the run was about to change
 //!                    /content          the former content of files
 //!                    /states.applied   the former records of the changed resources
+//!                    /revisions        the former records of the revisions of SLS
 //!                    /replaced/        the files that an automatic undo has overwritten
 //!                    /report           the account of an automatic undo
 //!                    /undoes           the run that an operator's undo has reversed
@@ -72,12 +73,12 @@ fn open_private(path: &Path) -> io::Result<File> {
 }
 
 /// Reads the JSON file at `path`. Returns `None` if it is missing or damaged.
-fn read_json<T: DeserializeOwned>(path: &Path) -> Option<T> {
+pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Option<T> {
     Decoder::ANSWER.json(&std::fs::read(path).ok()?).ok()
 }
 
 /// Replaces the file `name` in `dir` with `value` as JSON, and returns when that is on disk.
-fn write_json(dir: &Path, name: &str, value: &impl Serialize) -> io::Result<()> {
+pub(crate) fn write_json(dir: &Path, name: &str, value: &impl Serialize) -> io::Result<()> {
     create_private_dir(dir)?;
     SystemDisk.replace(&dir.join(name), &serde_json::to_vec(value)?)
 }

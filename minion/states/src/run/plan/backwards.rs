@@ -6,7 +6,7 @@
 //! last applied, and compares their ages with those of every new run.
 //!
 //! **Invariant.** Only a rollback, or an operator's job after a restore, applies an SLS at an older
-//! revision than the recorded one.
+//! revision than the recorded one. A complete undo of a run puts the former record back.
 
 use super::applied::AppliedRecord;
 use super::{Digest, REFUSED};
@@ -20,6 +20,7 @@ use saltern_wire::freeze::RunSource;
 use saltern_wire::testing::planted::{self, Planted};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 /// The number of recorded SLS above which those outside the latest run are forgotten.
 const SLS_MAX: usize = 20_000;
@@ -44,6 +45,18 @@ struct UsedRevision {
     age: RevisionAge,
     /// The generation of the cluster in which the revision was chosen for the run.
     chosen_in: u64,
+}
+
+/// The changes that one run has made to the recorded uses of its SLS.
+#[derive(Default, Serialize, Deserialize)]
+pub(in crate::run) struct SlsUseChanges(Vec<SlsUseChange>);
+
+/// The recorded use of one SLS before and after a run.
+#[derive(Serialize, Deserialize)]
+struct SlsUseChange {
+    key: Digest,
+    before: Option<SlsUse>,
+    after: SlsUse,
 }
 
 /// The kind of a run, which decides whether it may go back.
@@ -166,6 +179,21 @@ impl SlsUse {
     }
 }
 
+impl SlsUseChanges {
+    /// Puts the former uses back in the record in `data_dir`, except where a later run has recorded
+    /// other revisions.
+    pub(in crate::run) fn reverse(&self, data_dir: &Path) {
+        AppliedRecord::update(data_dir, |applied| {
+            for SlsUseChange { key, before, after } in &self.0 {
+                if applied.sls_uses.get(key) == Some(after) {
+                    applied.sls_uses.remove(key);
+                    applied.sls_uses.extend(before.clone().map(|before| (*key, before)));
+                }
+            }
+        });
+    }
+}
+
 impl UsedRevision {
     fn has_environment_of(&self, other: &Self) -> bool {
         self.tree == other.tree && self.environment == other.environment
@@ -236,11 +264,12 @@ impl Applying<'_> {
 
     /// Records the revisions at which a real run applies the SLS in `low`. Must be called before
     /// the first state, since a run that is killed may have changed the host too.
-    pub(super) fn record_sls_uses(&self, low: &Low) {
+    pub(super) fn record_sls_uses(&self, low: &Low) -> SlsUseChanges {
+        let mut changes = SlsUseChanges::default();
         if !self.mode.is_real() {
-            return;
+            return changes;
         }
-        let Some(RunUses { kind, ages, by_key }) = self.sls_uses(low) else { return };
+        let Some(RunUses { kind, ages, by_key }) = self.sls_uses(low) else { return changes };
 
         AppliedRecord::update(&self.engine.data_dir, |applied| {
             if applied.sls_uses.len() > SLS_MAX {
@@ -249,9 +278,14 @@ impl Applying<'_> {
             for (key, (_, own)) in by_key {
                 let last = applied.sls_uses.get(&key);
                 let merged = last.map(|last| last.after(&last.complete(&own, &ages), kind));
-                applied.sls_uses.insert(key, merged.unwrap_or(own));
+                let after = merged.unwrap_or(own);
+                let before = applied.sls_uses.insert(key, after.clone());
+                if before.as_ref() != Some(&after) {
+                    changes.0.push(SlsUseChange { key, before, after });
+                }
             }
         });
+        changes
     }
 
     /// Returns this run's use of each SLS in `low`, or `None` unless it applies SLS files of a

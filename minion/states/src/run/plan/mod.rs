@@ -22,6 +22,7 @@ mod leftovers;
 mod removals;
 
 pub(super) use applied::{resource_of, restore_applied};
+pub(super) use backwards::SlsUseChanges;
 pub(super) use digest::Digest;
 pub(super) use inputs::RecordingTree;
 
@@ -354,10 +355,9 @@ impl Applying<'_> {
         guard: Option<PlanGuard>,
     ) -> FunctionOutput {
         // A run that continues after a reboot was recorded before its first state.
-        if loaded.is_none() {
-            self.record_sls_uses(&low);
-        }
-        self.begin_cluster_run(&low);
+        let sls_uses =
+            if loaded.is_none() { self.record_sls_uses(&low) } else { SlsUseChanges::default() };
+        self.begin_cluster_run(&low, sls_uses);
 
         let test = self.mode.test;
         let mut observer = Observer::new(self.engine, guard);

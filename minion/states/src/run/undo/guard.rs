@@ -4,6 +4,7 @@
 //!
 //! **Invariant.** An undo that has begun is finished, even if contact returns meanwhile.
 
+use super::former::FormerRevisions;
 use crate::run::owed;
 use crate::run::plan::restore_applied;
 use crate::run::reboot::{BOOT_ID_FILE, PendingReboot};
@@ -394,6 +395,7 @@ pub(super) fn undo_unguarded(
 /// from repeating it. With a `period`, those of later revisions are guarded.
 ///
 /// The states for whose index `is_undone` holds no longer count as applied, and are owed nothing.
+/// If it holds for all of them, the SLS may run at their former revisions again.
 pub(super) fn record_undo(
     data_dir: &Path,
     jid: JobId,
@@ -410,6 +412,12 @@ pub(super) fn record_undo(
     let resources = undone.iter().map(|state| state.resource);
     restore_applied(data_dir, &run_dir(data_dir, jid), resources, journal.run.plan_key);
     owed::withdraw(data_dir, &undone.iter().filter_map(|state| state.stamp).collect());
+
+    if undone.len() == journal.states.len()
+        && let Some(former) = FormerRevisions::load(data_dir, jid)
+    {
+        former.restore_sls_uses(data_dir, jid);
+    }
 }
 
 /// Calls [`record_undo`] for the run that the operator's undo `jid` has reversed, now that the host

@@ -8,14 +8,16 @@
 //!
 //! `recording` journals each change, and starts the guard before the first one. `guard` confirms or
 //! undoes the run, also after its process has died. `operator` turns a journal into the states of
-//! an operator's undo.
+//! an operator's undo. `former` keeps the records of revisions that an undo puts back.
 //!
 //! **Invariant.** A run of built-in states that changes nothing writes nothing and makes no probe.
 
+mod former;
 mod guard;
 mod operator;
 mod recording;
 
+pub(super) use former::FormerRevisions;
 pub use guard::recover;
 pub(super) use recording::Recording;
 

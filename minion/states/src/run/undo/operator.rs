@@ -3,13 +3,13 @@
 //! An operator's undo is therefore a run like any other. It can be planned, obeys freezes, has a
 //! guard, and writes a journal of its own. These states exist only here, so no SLS can call them.
 
+use super::former::{FormerRevisions, later_runs};
 use super::guard::record_undo;
 use crate::run::apply::Applying;
 use crate::run::engine::{Engine, failed};
 use crate::undo::holds;
 use crate::undo::journal::{Journal, Record};
 use crate::undo::perform::OperatorUndo;
-use crate::undo::steps::Step;
 use crate::undo::unconfirmed::UndoneRun;
 use saltern_modules::undo::UndoPhase;
 use saltern_modules::{FunctionError, FunctionResult};
@@ -104,10 +104,27 @@ impl Engine {
         undo: &OperatorUndo,
         call: &StateCall,
     ) -> Result<StateResult, FunctionError> {
-        let step = step_of(undo, &call.state)
+        let step = step_index(&call.state)
+            .and_then(|index| undo.steps.get(index))
             .ok_or_else(|| failed("this state is not a step of the undo; this is a bug"))?;
         let by = self.recording().filter(|_| !call.test).map(|recording| recording.jid);
         Ok(undo.perform(&self.host, step, by))
+    }
+
+    /// Takes the run that the job `by` has reversed with `undo` out of the last good runs.
+    fn withdraw_good_run(&self, undo: &OperatorUndo, by: JobId) {
+        let Some(founding_cluster) = self.founding_cluster() else { return };
+        let former = FormerRevisions::load(&self.data_dir, undo.jid)
+            .filter(|former| former.founding_cluster == founding_cluster);
+        let changed = undo.journal.changed_sls();
+        let is_last_change = later_runs(&self.data_dir, undo.jid).iter().all(|(jid, _)| *jid == by);
+
+        self.update_last_good(founding_cluster, |record| match former {
+            // Later runs without changes have only confirmed what is now undone.
+            Some(former) if is_last_change => *record = former.last_good,
+            Some(former) => record.withdraw(&former.run, &former.last_good, &changed),
+            None => record.forget(&changed),
+        });
     }
 }
 
@@ -122,14 +139,16 @@ impl Applying<'_> {
             return;
         }
 
-        let staying = run.finished().iter().filter(|finished| {
-            finished.report.is_failure() || finished.state.function == NOT_UNDONE_FUNCTION
+        // A step that the run has not reached stays too.
+        let done = run.finished().iter().filter(|finished| {
+            !finished.report.is_failure() && finished.state.function != NOT_UNDONE_FUNCTION
         });
-        let staying: BTreeSet<usize> =
-            staying.filter_map(|finished| Some(step_of(&undo, &finished.state)?.state)).collect();
+        let done = BTreeSet::from_iter(done.filter_map(|finished| step_index(&finished.state)));
+        let staying = undo.steps.iter().enumerate().filter(|(index, _)| !done.contains(index));
+        let staying = BTreeSet::from_iter(staying.map(|(_, step)| step.state));
 
         undo.note(Record::Undone { by: recording.jid });
-        engine.forget_good_runs(&undo.journal.changed_sls());
+        engine.withdraw_good_run(&undo, recording.jid);
 
         // If the host may still reverse this undo, the other records wait for the verdict.
         let undone = UndoneRun { jid: undo.jid, staying };
@@ -140,7 +159,8 @@ impl Applying<'_> {
     }
 }
 
-fn step_of<'a>(undo: &'a OperatorUndo, state: &State) -> Option<&'a Step> {
+/// Returns the index of the step that `state` stands for.
+fn step_index(state: &State) -> Option<usize> {
     let index = to_json(state.chunk.get(STEP_ARGUMENT)?).as_u64()?;
-    undo.steps.get(usize::try_from(index).ok()?)
+    usize::try_from(index).ok()
 }

@@ -4,6 +4,7 @@
 //! says that there is none. A run without a journal cannot be undone at all, so an unguarded one
 //! does not create it just to say so.
 
+use super::former::FormerRevisions;
 use super::guard::{
     Guard, SETTLE_TIME, close_journal, record_kept_undo, runs_package_manager, undo_unguarded,
 };
@@ -67,6 +68,8 @@ pub(in crate::run) struct Recording {
     end_run: EndRun,
     /// The journal, from the first change on.
     writer: Mutex<Option<Writer>>,
+    /// The records from before the run, until the journal is on disk.
+    former: Mutex<Option<FormerRevisions>>,
     /// The guard from the first change on, or the reason why the run must not change anything.
     watch: Mutex<Option<Result<Watch, String>>>,
     /// Whether a state has run a program, whose effects may be anywhere and may come late.
@@ -218,6 +221,7 @@ impl Recording {
             prober: engine.run_context.location.prober.clone(),
             end_run: ending.for_other_threads(),
             writer: Mutex::default(),
+            former: Mutex::default(),
             watch: Mutex::default(),
             has_run_programs: AtomicBool::new(false),
             unguarded: OnceLock::new(),
@@ -235,6 +239,11 @@ impl Recording {
         self.has_run_programs = AtomicBool::new(true);
         drop(self.with_writer(|_| Ok(())));
         Ok(self)
+    }
+
+    /// Takes the `former` records, to store them with the run's first change.
+    pub(in crate::run) fn keep_former(&self, former: FormerRevisions) {
+        *self.former.lock() = Some(former);
     }
 
     /// Returns whether the run has changed something that the host may still undo by itself.
@@ -383,7 +392,14 @@ impl Recording {
 
         let mut slot = self.writer.lock();
         let writer = slot.take().map_or_else(open, Ok)?;
-        work(slot.insert(writer))
+        let writer = slot.insert(writer);
+        let result = work(writer);
+
+        let former = self.former.lock().take_if(|_| writer.has_files());
+        if let Some(former) = former {
+            former.store(&self.data_dir, self.jid);
+        }
+        result
     }
 
     /// Starts the guard of a guarded run, unless that has been tried. Fails with the comment for
