@@ -58,11 +58,6 @@ const BRIEF_NAME_CHARS_MAX: usize = 200;
 /// The maximum number of distinct warnings of minions that a summary shows.
 const WARNINGS_MAX: usize = 200;
 
-/// The notice of a job that has carried out an operator's undo.
-const AFTER_UNDO: &str = "an undo does not change the state tree, so these minions refuse \
-     automatic runs of the undone SLS at that run's revisions; correct the tree, or run \
-     `saltern files rollback`";
-
 /// An accumulator that groups equal state results from many minions into one summary.
 #[derive(Debug)]
 pub struct ChangesBuilder {
@@ -388,12 +383,6 @@ impl ChangesBuilder {
 
         let mut distinct = self.distinct.finish();
         distinct.extend(self.updates.finish().map(|change| (0, change)));
-        let has_undone = distinct.iter().any(|(_, GroupedChange { state, .. })| {
-            state.is_undo_step() && state.status == StateStatus::Changed && !state.in_undone_run
-        });
-        if has_undone {
-            self.changes.notices.push(AFTER_UNDO.to_owned());
-        }
 
         if !self.changes.stock.is_empty() {
             distinct = join_stock_changes(distinct, &self.changes.stock);

@@ -244,8 +244,9 @@ async fn the_current_revision_runs_again_after_the_undo_of_a_staged_one() -> any
     shell.run("saltern apply '*' shop --staged files/base --yes")?;
     shell.check_output("saltern run '*' state.apply shop", 1, &["would take SLS 'shop' back"])?;
 
-    shell.run("saltern undo last --yes")?;
+    let result = shell.run("saltern undo last --yes -o json")?;
 
+    assert!(result.contains("a staged one") && !result.contains("files rollback"), "{result}");
     shell.run("saltern run '*' state.apply shop")?;
     assert_eq!(shop.contents()?, "one new one new");
     Ok(())

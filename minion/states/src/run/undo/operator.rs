@@ -7,7 +7,7 @@ use super::former::{FormerRevisions, later_runs};
 use super::guard::record_undo;
 use crate::run::apply::Applying;
 use crate::run::engine::{Engine, failed};
-use crate::undo::holds;
+use crate::undo::holds::{self, RunRevisions};
 use crate::undo::journal::{Journal, Record};
 use crate::undo::perform::OperatorUndo;
 use crate::undo::unconfirmed::UndoneRun;
@@ -32,6 +32,14 @@ const STEP_ARGUMENT: &str = "step";
 /// The warning for the undo of a run whose revisions are no longer the current ones.
 const NOT_HELD: &str = "The files or the pillar have changed since the run, so automatic runs are \
     not refused after this undo; make sure that the tree no longer has the change";
+
+/// The warning for the undo of a run at the current revisions.
+const HELD: &str = "An undo does not change the state tree, so automatic runs of the undone SLS are \
+    refused at these revisions; correct the tree, or run `saltern files rollback`";
+
+/// The warning for the undo of a run whose revisions are newer than the current ones.
+const STAGED: &str = "The run has used a newer revision than the current one, such as a staged one, \
+    and an undo does not withdraw it; correct it before you promote or publish it";
 
 impl Engine {
     /// Implements `state.list_undoable`.
@@ -61,8 +69,9 @@ impl Engine {
             )
         })?;
 
-        if holds::is_ahead(&self.job_revisions().unwrap_or_default(), &undo.journal.run.revisions) {
-            self.run_context.notes.warn(NOT_HELD.to_owned());
+        let current = self.job_revisions().unwrap_or_default();
+        if let Some(advice) = advice_after_undo(&undo.journal.run.revisions, &current) {
+            self.run_context.notes.warn(advice.to_owned());
         }
 
         let mut counts = BTreeMap::new();
@@ -156,6 +165,20 @@ impl Applying<'_> {
             let is_undone = |state| !undone.staying.contains(&state);
             record_undo(&engine.data_dir, undo.jid, &undo.journal, None, is_undone);
         }
+    }
+}
+
+/// Returns what the operator must still do about the tree after the undo of a run at the `undone`
+/// revisions. Returns `None` if these or the `current` revisions are unknown.
+fn advice_after_undo(undone: &RunRevisions, current: &RunRevisions) -> Option<&'static str> {
+    if undone.is_empty() || current.is_empty() {
+        None
+    } else if holds::is_ahead(undone, current) {
+        Some(STAGED)
+    } else if holds::is_ahead(current, undone) {
+        Some(NOT_HELD)
+    } else {
+        Some(HELD)
     }
 }
 
