@@ -251,3 +251,23 @@ async fn the_current_revision_runs_again_after_the_undo_of_a_staged_one() -> any
     assert_eq!(shop.contents()?, "one new one new");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_plan_without_changes_is_applied_if_its_record_is_needed() -> anyhow::Result<()> {
+    let shop = Shop::start().await?;
+    let shell = &shop.shell;
+    shop.apply()?;
+    let good = shell.run("saltern files log | awk 'NR == 2 { print $1 }'")?;
+    shop.push("two", "")?;
+    shop.apply()?;
+    shell.run("saltern undo last --yes")?;
+    shop.push("one", "")?;
+
+    shell.run("saltern apply minion-1 shop --yes")?;
+
+    let undone = shell.run("saltern minion list --condition undone")?;
+    assert!(!undone.contains("minion-1") && undone.contains("minion-2"), "{undone}");
+    shell.check_output("saltern apply minion-1 shop", 0, &["nothing to apply", "To record"])?;
+    let back = format!("saltern apply minion-1 shop --at {good}");
+    shell.check_output(&back, 64, &["records a good run on 1 minion"]).map(drop)
+}

@@ -21,6 +21,7 @@ use crate::output::style::sanitize;
 use saltern_api_types::SubmitJobRequest;
 use saltern_api_types::changes::JobChanges;
 use saltern_api_types::endpoints::{Endpoint, ListMinions};
+use saltern_api_types::minion::Condition;
 use saltern_api_types::query::MinionQuery;
 use saltern_model::rollout::RolloutRequest;
 use saltern_wire::batch::{Batch, BatchSize};
@@ -111,7 +112,7 @@ pub async fn run(arguments: ApplyArguments, session: &mut Session) -> Result<u8,
     let (reviewed, target) = match (arguments.subject.parse::<PlanRef>(), arguments.queue) {
         (Ok(plan), _) => {
             let target = arguments.target_within_plan()?;
-            (choose_plan(&plan, &target, session).await?, target)
+            (choose_plan(&plan, &target, arguments.rollout.is_wanted(), session).await?, target)
         }
         (Err(_), Some(queue)) => return apply_without_plan(&arguments, queue, session).await,
         (Err(_), None) => (make_plan(&arguments, session).await?, Target::glob("*")),
@@ -208,6 +209,7 @@ impl ApplyArguments {
 async fn choose_plan(
     plan: &PlanRef,
     target: &Target,
+    is_rollout: bool,
     session: &mut Session,
 ) -> Result<ControlFlow<u8, ReviewedPlan>, CliError> {
     if *plan == PlanRef::Job(JobRef::Last) && session.screen.assumes_yes() {
@@ -232,7 +234,7 @@ async fn choose_plan(
         let selected = session.client.send(ListMinions.query(&query)).await?.value.minions;
         report.retain_minions(&selected.into_iter().map(|minion| minion.id).collect());
     }
-    review(&report, session)
+    review(&report, is_rollout, session).await
 }
 
 /// Makes a plan for the target, and shows it.
@@ -253,21 +255,33 @@ async fn make_plan(
     }
 
     match plan::run_job(&request, states.timeout(), session).await? {
-        ControlFlow::Continue(report) => review(&report, session),
+        ControlFlow::Continue(report) => review(&report, is_rollout, session).await,
         ControlFlow::Break(code) => Ok(ControlFlow::Break(code)),
     }
 }
 
 /// Shows the plan in `report`. Breaks with an exit code if there is nothing to apply, or if the
 /// plan has failures and `--yes` would skip the question.
-fn review(
+async fn review(
     report: &JobChanges,
+    is_rollout: bool,
     session: &mut Session,
 ) -> Result<ControlFlow<u8, ReviewedPlan>, CliError> {
     let exit_code = plan::exit_code(report);
-    let Some(id) = report.plan_with_changes() else {
+    let unchanged_plan =
+        report.plan.filter(|_| report.changes.is_empty() && !report.unchanged.is_empty());
+    let is_for_record = unchanged_plan.is_some()
+        && exit_code != 1
+        && !is_rollout
+        && needs_record(report, session).await?;
+
+    let Some(id) = report.plan.filter(|_| is_for_record).or(report.plan_with_changes()) else {
         plan::show(report, session)?;
         session.screen.note("There is nothing to apply.")?;
+        if let Some(id) = unchanged_plan.filter(|_| !report.is_patch) {
+            let hint = format!("To record a good run nevertheless, run: saltern apply {id}");
+            session.screen.note(&hint)?;
+        }
         return Ok(ControlFlow::Break(exit_code));
     };
 
@@ -285,8 +299,13 @@ fn review(
     session.screen.show_for_review(report)?;
     plan::show_warnings(report, session)?;
 
-    let minions = plural(report.changed_minions().len(), "minion");
-    let question = Some(format!("This applies the changes above to {minions}."));
+    let question = Some(if is_for_record {
+        let minions = plural(report.unchanged.len(), "minion");
+        format!("This changes nothing, but records a good run on {minions}.")
+    } else {
+        let minions = plural(report.changed_minions().len(), "minion");
+        format!("This applies the changes above to {minions}.")
+    });
     let is_complete = report.missing.is_empty();
     Ok(ControlFlow::Continue(ReviewedPlan {
         id,
@@ -294,6 +313,22 @@ fn review(
         is_complete,
         shown_notices: report.notices.clone(),
     }))
+}
+
+/// Returns whether the plan in `report` must be applied even without changes, because only a real
+/// run takes a minion back to an earlier revision, or ends its condition `undone`.
+async fn needs_record(report: &JobChanges, session: &mut Session) -> Result<bool, CliError> {
+    if report.is_patch {
+        return Ok(false);
+    }
+    if report.revisions.ages.as_ref().is_some_and(|ages| ages.undoes.is_some()) {
+        return Ok(true);
+    }
+
+    // The command may follow the undo at once, and a master that lags would not know of it.
+    let query = MinionQuery { condition: Some(Condition::Undone), ..MinionQuery::default() };
+    let undone = session.client.send(ListMinions.query(&query).consistent()).await?.value.minions;
+    Ok(undone.iter().any(|minion| report.unchanged.contains(&minion.id)))
 }
 
 /// Applies the current states to the target, also on the minions that connect within `queue`.
