@@ -11,6 +11,7 @@ use axum::extract::State;
 use saltern_api_types::ApiErrorCode;
 use saltern_api_types::undo::UndoScope;
 use saltern_model::access::ReadScope;
+use saltern_model::freeze::name_some;
 use saltern_model::rollout::view::JobPurpose;
 use saltern_model::rollout::{Rollout, RolloutStatus};
 use saltern_store::Tables;
@@ -28,7 +29,8 @@ use std::sync::Arc;
 /// among those that the operator may read.
 ///
 /// Fails with `NotFound` if there is no such job or rollout, with `Invalid` if the job has applied
-/// no states, and with `Conflict` if the rollout, or that of the job, has not ended.
+/// no states or is an orchestration, and with `Conflict` if the rollout, or that of the job, has
+/// not ended.
 pub async fn scope(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
@@ -39,7 +41,10 @@ pub async fn scope(
     api.read_unpinned(move |_, tables| {
         match tables.current_rollout_record(id, &operator.scope)? {
             Some(rollout) => scope_of_rollout(tables, id, &rollout),
-            None => scope_of_job(tables, id, &operator.scope),
+            None => {
+                refuse_orchestration(tables, id, &operator)?;
+                scope_of_job(tables, id, &operator.scope)
+            }
         }
     })
     .await
@@ -69,6 +74,34 @@ fn require_ended(id: JobId, status: RolloutStatus) -> Result<(), HttpError> {
          kill {id}`"
     );
     Err(HttpError::new(ApiErrorCode::Conflict, message))
+}
+
+/// Fails with `Invalid` if `id` is an orchestration that `operator` may read. The message names the
+/// jobs to undo instead.
+fn refuse_orchestration(tables: &Tables, id: JobId, operator: &Operator) -> Result<(), HttpError> {
+    let Some(view) = tables.orchestration(id)? else { return Ok(()) };
+    if !view.summary.is_visible_to(&operator.scope, operator.token) {
+        return Ok(());
+    }
+
+    let mut jids = Vec::new();
+    for jid in view.steps.iter().flat_map(|step| &step.jids) {
+        let Some(Job { function, arguments, keywords, .. }) = tables.decoded_job(jid)? else {
+            continue;
+        };
+        let call = Invocation { function, arguments, keywords };
+        if StateCall::of(&call).is_some_and(|run| run.mode == RunMode::Apply) {
+            jids.push(*jid);
+        }
+    }
+    jids.sort_unstable_by_key(|jid| std::cmp::Reverse(*jid));
+
+    let named = if jids.is_empty() { String::new() } else { format!(": {}", name_some(&jids)) };
+    let message = format!(
+        "{id} is an orchestration, which cannot be undone as a whole; undo the jobs of its steps, \
+         newest first{named} (see `saltern orchestration show {id}`)"
+    );
+    Err(HttpError::new(ApiErrorCode::Invalid, message))
 }
 
 fn scope_of_rollout(tables: &Tables, id: JobId, rollout: &Rollout) -> Result<UndoScope, HttpError> {

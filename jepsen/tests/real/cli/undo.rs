@@ -271,3 +271,22 @@ async fn a_plan_without_changes_is_applied_if_its_record_is_needed() -> anyhow::
     let back = format!("saltern apply minion-1 shop --at {good}");
     shell.check_output(&back, 64, &["records a good run on 1 minion"]).map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_run_is_not_one_from_before_an_orchestration() -> anyhow::Result<()> {
+    let shop = Shop::start().await?;
+    let shell = &shop.shell;
+    let steps = "step:\n  salt.state: [{tgt: '*'}, {sls: shop}]\n";
+    std::fs::write(shop.test_cluster.dir.path().join("salt/steps.sls"), steps)?;
+    shop.apply()?;
+    shop.push("two", "")?;
+    shell.run("saltern orchestration start steps")?;
+
+    let refusal = shell.run("! saltern undo last --yes 2>&1")?;
+
+    assert_eq!(shop.contents()?, "two new two new");
+    let Some((_, jids)) = refusal.split_once("newest first: ") else { anyhow::bail!("{refusal}") };
+    shell.run(&format!("saltern undo {} --yes", &jids[..20]))?;
+    assert_eq!(shop.contents()?, "one new one new");
+    Ok(())
+}

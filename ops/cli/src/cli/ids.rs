@@ -11,6 +11,7 @@ use saltern_client::ClientError;
 use saltern_model::freeze::name_some;
 use saltern_wire::JobId;
 use saltern_wire::event::Cause;
+use saltern_wire::id::WorkflowKind;
 use saltern_wire::plan::{PLAN, PlanId};
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -32,7 +33,7 @@ pub enum IdKind {
     Job,
     /// A job that has made a plan.
     Plan,
-    /// A job that has applied states, or a rollout.
+    /// A job that has applied states, a rollout, or an orchestration with such a job.
     StateRun,
     /// A rollout.
     Rollout,
@@ -134,7 +135,7 @@ impl JobRef {
             Self::Short(digits) => choose(digits, kind, &fetch_ids(kind, None, session).await?)?,
             Self::Last => {
                 let caller = session.client.send(ShowCaller).await?.value.name;
-                let newest = fetch_ids(kind, Some(&caller), session).await?.pop_last();
+                let newest = fetch_last(kind, &caller, session).await?;
                 newest.ok_or_else(|| not_found(kind, &format!("was started by {caller}")))?
             }
         };
@@ -195,8 +196,41 @@ fn ids_of(job: &JobSummary, kind: IdKind, only_own: bool) -> Vec<JobId> {
         return Vec::new();
     }
 
-    let workflow = cause.and_then(Cause::workflow).filter(|_| kind == IdKind::Job);
+    let workflow =
+        cause.and_then(Cause::workflow).filter(|_| matches!(kind, IdKind::Job | IdKind::StateRun));
     workflow.map(|(_, id)| id).into_iter().chain([job.jid]).collect()
+}
+
+/// Returns the orchestration of which `job` is a step that applies states, if an operator has
+/// started that orchestration.
+fn orchestration_of(job: &JobSummary) -> Option<JobId> {
+    let cause = job.cause.as_ref().filter(|cause| !cause.is_automatic())?;
+    let (kind, id) = cause.workflow()?;
+    (kind == WorkflowKind::Orchestration && job.applies_states()).then_some(id)
+}
+
+/// Fetches the newest id of `kind` that `user` has started, if there is one.
+async fn fetch_last(
+    kind: IdKind,
+    user: &str,
+    session: &mut Session,
+) -> Result<Option<JobId>, CliError> {
+    let newest = fetch_ids(kind, Some(user), session).await?.pop_last();
+    if kind != IdKind::StateRun {
+        return Ok(newest);
+    }
+
+    // An orchestration counts from its newest step, which may be much newer than its own id.
+    let query = JobListQuery {
+        limit: Some(CANDIDATES_MAX),
+        function: kind.function_glob().map(str::to_owned),
+        user: Some(user.to_owned()),
+        scheduled: Some(false),
+        ..JobListQuery::default()
+    };
+    let jobs = session.client.send(ListJobs.query(&query).consistent()).await?.value.jobs;
+    let steps = jobs.iter().filter_map(|job| Some((job.jid, orchestration_of(job)?)));
+    Ok(steps.chain(newest.map(|id| (id, id))).max().map(|(_, id)| id))
 }
 
 /// Fetches the newest ids of `kind`, of everyone or only of `user`.
