@@ -269,14 +269,32 @@ fn was_applied(entry: &Value) -> bool {
 /// Returns the message that explains `consequence` with the `freezes` of `minion`, or `None` if
 /// none of them blocks all runs.
 pub fn freeze_refusal(minion: &MinionId, consequence: &str, freezes: &[Freeze]) -> Option<String> {
+    let remedy = format!(
+        "when that work is done, run `saltern unfreeze {minion}` and apply the states again"
+    );
+    refusal_with_remedy(consequence, freezes, &remedy)
+}
+
+/// Returns the message of [`freeze_refusal`] for an operator's undo. Its remedy keeps automatic
+/// runs frozen, because they would spread the change.
+pub fn freeze_refusal_of_undo(
+    minion: &MinionId,
+    consequence: &str,
+    freezes: &[Freeze],
+) -> Option<String> {
+    let remedy = format!(
+        "have its owner replace the freeze with `saltern freeze {minion} --automatic --reason \
+         TEXT`, and undo the run again"
+    );
+    refusal_with_remedy(consequence, freezes, &remedy)
+}
+
+fn refusal_with_remedy(consequence: &str, freezes: &[Freeze], remedy: &str) -> Option<String> {
     let freezes = freezes.iter().filter(|freeze| freeze.blocks == Blocks::AllRuns);
     let freezes: Vec<String> = freezes.map(ToString::to_string).collect();
     (!freezes.is_empty()).then(|| {
-        format!(
-            "{REFUSED_PREFIX}{consequence}, because this minion is {}; when that work is done, run \
-             `saltern unfreeze {minion}` and apply the states again",
-            freezes.join(" and ")
-        )
+        let freezes = freezes.join(" and ");
+        format!("{REFUSED_PREFIX}{consequence}, because this minion is {freezes}; {remedy}")
     })
 }
 

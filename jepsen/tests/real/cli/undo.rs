@@ -181,8 +181,16 @@ async fn an_undo_is_refused_for_a_limited_token_and_on_a_frozen_host() -> anyhow
     assert_eq!(shop.contents()?, "one new one new");
 
     shell.run("saltern freeze minion-1 --reason stocktaking")?;
-    shell.check_output(&format!("! saltern undo {jid} --yes"), 0, &["stocktaking"])?;
+    shell.check_output(
+        &format!("! saltern undo {jid} --yes"),
+        0,
+        &["stocktaking", "--automatic"],
+    )?;
     assert_eq!(shop.contents()?, "one new old");
+
+    shell.run("saltern freeze minion-1 --automatic --reason stocktaking")?;
+    shell.run(&format!("saltern undo {jid} minion-1 --yes"))?;
+    assert_eq!(shop.contents()?, "old old");
     Ok(())
 }
 

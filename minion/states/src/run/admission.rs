@@ -194,6 +194,7 @@ impl Engine {
             may_change_host: runs_states && Mode::of(self, options).is_real(),
             must_really_apply: options.must_really_apply(),
             is_patch_plan: options.is_patch_plan(),
+            is_undo: options.undoes.is_some(),
             is_in_shadow_mode: self.run_context.settings.salt.shadow,
             ..StartFacts::new(&context.id, function, self.run_context.location.source)
         }

@@ -170,7 +170,8 @@ impl<'a> Applying<'a> {
             if !test
                 && !mock
                 && run.is_between_states()
-                && let Some(refusal) = self.freeze.refusal(&engine.run_context)
+                && let Some(refusal) =
+                    self.freeze.refusal(&engine.run_context, self.options.undoes.is_some())
             {
                 run.give_up(clock.monotonic().saturating_sub(started), refusal);
                 continue;

@@ -18,7 +18,7 @@ use saltern_modules::FunctionOutput;
 use saltern_wire::Value;
 use saltern_wire::freeze::{Freeze, MinionFreezes};
 use saltern_wire::session::{Call, CallResponse};
-use saltern_wire::state_run::freeze_refusal;
+use saltern_wire::state_run::{freeze_refusal, freeze_refusal_of_undo};
 use std::time::Duration;
 
 /// The name of the call with which stock Salt asks whether its `state.*` functions may run.
@@ -55,7 +55,7 @@ impl FreezeWatch {
 
     /// Returns the refusal for the next state of a real run, or `None` unless the minion was frozen
     /// after the run had started.
-    pub(super) fn refusal(&mut self, run_context: &RunContext) -> Option<String> {
+    pub(super) fn refusal(&mut self, run_context: &RunContext, is_undo: bool) -> Option<String> {
         let context = &run_context.templates.context;
         let is_due = self.due.is_none_or(|due| context.clock.monotonic() >= due);
         if is_due && self.refusal.is_none() {
@@ -66,7 +66,8 @@ impl FreezeWatch {
             self.due = Some(context.clock.monotonic() + pause);
 
             let freezes = restrictions.unwrap_or_default().freezes;
-            self.refusal = freeze_refusal(&context.id, "this state was not run", &freezes);
+            let refusal = if is_undo { freeze_refusal_of_undo } else { freeze_refusal };
+            self.refusal = refusal(&context.id, "this state was not run", &freezes);
         }
         self.refusal.clone()
     }

@@ -21,7 +21,7 @@
 use super::controls::blackout_message;
 use crate::policy::shadow_message;
 use saltern_wire::freeze::{Freeze, MinionFreezes, RunSource};
-use saltern_wire::state_run::freeze_refusal;
+use saltern_wire::state_run::{freeze_refusal, freeze_refusal_of_undo};
 use saltern_wire::{LEFT_OUT, MinionId};
 
 /// Everything on which the start of a run depends.
@@ -36,6 +36,8 @@ pub(super) struct StartFacts<'a> {
     /// Whether the masters would take a success as proof that the states have been applied.
     pub must_really_apply: bool,
     pub is_patch_plan: bool,
+    /// Whether the run is an operator's undo.
+    pub is_undo: bool,
     pub is_in_shadow_mode: bool,
     /// The functions that the blackout in the grains allows, or `None` if they set none.
     pub grains_blackout: Option<Vec<String>>,
@@ -87,6 +89,7 @@ impl<'a> StartFacts<'a> {
             may_change_host: true,
             must_really_apply: false,
             is_patch_plan: false,
+            is_undo: false,
             is_in_shadow_mode: false,
             grains_blackout: None,
             pillar_blackout: None,
@@ -143,7 +146,8 @@ pub(super) fn decide(facts: &StartFacts<'_>) -> Decision {
             return Decision::Refuse(Obstacle::NoMaster, message);
         }
     };
-    if let Some(message) = freeze_refusal(facts.minion, "no state was applied", &answer.freezes) {
+    let refusal = if facts.is_undo { freeze_refusal_of_undo } else { freeze_refusal };
+    if let Some(message) = refusal(facts.minion, "no state was applied", &answer.freezes) {
         return Decision::Refuse(Obstacle::Freeze, message);
     }
 
