@@ -249,10 +249,11 @@ async fn the_current_revision_runs_again_after_the_undo_of_a_staged_one() -> any
     shop.apply()?;
     shell.run("saltern files protect")?;
     shop.push("two", "")?;
-    shell.run("saltern apply '*' shop --staged files/base --yes")?;
-    shell.check_output("saltern run '*' state.apply shop", 1, &["would take SLS 'shop' back"])?;
+    let jid = shell.run("saltern apply '*' shop --staged files/base --yes -o json")?;
+    let jid = serde_json::from_str::<serde_json::Value>(&jid)?["jid"].to_string();
+    shell.check_output("saltern run '*' state.apply shop", 1, &["back from revision"])?;
 
-    let result = shell.run("saltern undo last --yes -o json")?;
+    let result = shell.run(&format!("saltern undo {jid} --yes -o json"))?;
 
     assert!(result.contains("a staged one") && !result.contains("files rollback"), "{result}");
     shell.run("saltern run '*' state.apply shop")?;

@@ -34,12 +34,12 @@ const NOT_HELD: &str = "The files or the pillar have changed since the run, so a
     not refused after this undo; make sure that the tree no longer has the change";
 
 /// The warning for the undo of a run at the current revisions.
-const HELD: &str = "An undo does not change the state tree, so automatic runs of the undone SLS are \
-    refused at these revisions; correct the tree, or run `saltern files rollback`";
+const HELD: &str = "An undo does not change the state tree, so automatic runs of the undone SLS \
+    are refused at these revisions; correct the tree, or run `saltern files rollback`";
 
 /// The warning for the undo of a run whose revisions are newer than the current ones.
-const STAGED: &str = "The run has used a newer revision than the current one, such as a staged one, \
-    and an undo does not withdraw it; correct it before you promote or publish it";
+const STAGED: &str = "The run has used a newer revision than the current one, such as a staged \
+    one, and an undo does not withdraw it; correct it before you promote or publish it";
 
 impl Engine {
     /// Implements `state.list_undoable`.
