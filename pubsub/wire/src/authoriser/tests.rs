@@ -57,6 +57,24 @@ fn a_limited_caller_cannot_choose_the_functions_of_mine_update() {
 }
 
 #[test]
+fn a_limited_caller_cannot_change_a_grain_that_configures_the_minion() {
+    for line in [
+        "grains.setval shell echo",
+        "grains.setval key=docker.url val=tmp/socket",
+        "grains.set test True",
+        "grains.append state_runs_disabled highstate",
+        "grains.delkey minion_blackout",
+        "grains.delval os_family",
+    ] {
+        for kind in [MinionKind::Native, MinionKind::Stock] {
+            let excess = first_excess(line, kind).expect(line);
+
+            assert!(excess.contains(r#"the name of a data grain as "key""#), "{line}: {excess}");
+        }
+    }
+}
+
+#[test]
 fn an_excess_names_its_function_and_its_parameter() {
     for (line, expected) in [
         ("event.fire_master {} a/b 'preload={cmd: _mine}'", r#""preload" to event.fire_master"#),

@@ -26,9 +26,23 @@ const HARMLESS_BEACONS: [&str; 12] = [
     "swapusage",
 ];
 
+/// The grains that configure a minion, separated by white space. The built-in ones among them
+/// choose programs and modules, as `shell` does. The others are controls, and options that a minion
+/// also looks up in its grains.
+const CONFIGURING_GRAINS: &str = "
+    cpuarch cwd gid groupname init kernel kernelrelease master os os_family osarch oscodename
+    osfinger osfullname osmajorrelease osrelease osrelease_info path ps pythonexecutable pythonpath
+    pythonversion saltpath saltversion saltversioninfo selinux shell systemd systempath
+    transactional uid username virtual virtual_subtype
+
+    backup_mode cmd_blacklist_glob cmd_whitelist_glob hash_type mine_functions minion_blackout
+    minion_blackout_whitelist obfuscate_templates proxy_host proxy_password proxy_port
+    proxy_username state_runs_disabled system-environment test venv_bin
+";
+
 /// The values that a limited caller may pass for a parameter.
 ///
-/// A row writes the name of a variant in lower case, as in `name @word`. Each variant but
+/// A row writes the name of a variant in snake case, as in `name @word`. Each variant but
 /// [`Self::Nothing`] also accepts null and a list of its values. Refusals store the names of the
 /// variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,6 +72,9 @@ pub enum Accepts {
     Call,
     /// The configuration of a beacon that neither reads a file's content nor runs foreign code.
     Beacon,
+    /// A [`Self::Grain`] that names no grain which configures the minion. It has no dot, because
+    /// the options of modules, such as `docker.url`, are also looked up in the grains.
+    GrainName,
 }
 
 impl Accepts {
@@ -80,7 +97,8 @@ impl Accepts {
     /// Returns the declarations for text or beacons that accept `value`, in a call whose first
     /// argument is `name`. [`Self::Data`] accepts any value.
     pub(crate) fn all_for(name: Option<&Value>, value: &Value) -> Vec<Self> {
-        let for_text = [Self::Word, Self::Path, Self::Phrase, Self::Grain, Self::Text];
+        let for_text =
+            [Self::Word, Self::Path, Self::Phrase, Self::Grain, Self::GrainName, Self::Text];
         let for_text = for_text.into_iter().filter(|declaration| declaration.contains(value));
         for_text.chain(is_harmless_beacon(name, value).then_some(Self::Beacon)).collect()
     }
@@ -97,6 +115,11 @@ impl Accepts {
                 words.all(|word| Self::Word.contains_text(word) || word.parse::<i64>().is_ok())
             }
             Self::Grain => check_word(WordKind::Grain, text).is_ok(),
+            Self::GrainName => {
+                Self::Grain.contains_text(text)
+                    && !text.contains('.')
+                    && !CONFIGURING_GRAINS.split_whitespace().any(|name| name == text)
+            }
             Self::Text | Self::Data => true,
         }
     }
@@ -113,6 +136,7 @@ impl fmt::Display for Accepts {
             Self::Path => "a plain path",
             Self::Phrase => "a phrase",
             Self::Grain => "a plain grain",
+            Self::GrainName => "the name of a data grain",
             Self::Text => "text",
             Self::Data => "data",
             Self::Call => "a complete nested call",

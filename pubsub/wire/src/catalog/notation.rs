@@ -85,6 +85,7 @@ const fn parse_accepts(name: &str) -> Accepts {
         b"path" => Accepts::Path,
         b"phrase" => Accepts::Phrase,
         b"grain" => Accepts::Grain,
+        b"grain_name" => Accepts::GrainName,
         b"text" => Accepts::Text,
         b"data" => Accepts::Data,
         b"call" => Accepts::Call,

@@ -7,19 +7,21 @@ use crate::parameters;
 pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "grains.append",
-        parameters: parameters!("key @grain, val: any @grain, convert=False @flag, delimiter=':'"),
+        parameters: parameters!(
+            "key @grain_name, val: any @grain, convert=False @flag, delimiter=':'"
+        ),
         runner: Runner::Agent,
         flags: &[],
     },
     Entry {
         name: "grains.delkey",
-        parameters: parameters!("key @grain, force=False @flag"),
+        parameters: parameters!("key @grain_name, force=False @flag"),
         runner: Runner::Agent,
         flags: &[Flag::Idempotent],
     },
     Entry {
         name: "grains.delval",
-        parameters: parameters!("key @grain, destructive=False @flag, force=False @flag"),
+        parameters: parameters!("key @grain_name, destructive=False @flag, force=False @flag"),
         runner: Runner::Agent,
         flags: &[Flag::Idempotent],
     },
@@ -54,7 +56,7 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "grains.set",
         parameters: parameters!(
-            "key @grain, val: any='' @grain, force=False @flag, destructive=False @flag, \
+            "key @grain_name, val: any='' @grain, force=False @flag, destructive=False @flag, \
              delimiter=':'"
         ),
         runner: Runner::Agent,
@@ -63,7 +65,8 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "grains.setval",
         parameters: parameters!(
-            "key @grain, val: any @grain, destructive=False @flag, refresh_pillar=True @flag"
+            "key @grain_name, val: any @grain, destructive=False @flag, \
+             refresh_pillar=True @flag"
         ),
         runner: Runner::Agent,
         flags: &[Flag::Idempotent],
