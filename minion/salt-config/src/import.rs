@@ -9,9 +9,8 @@ use saltern_system::atomic_file::AtomicFile;
 use saltern_wire::text::plural;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::fs::{self, Permissions};
+use std::fs;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 /// The directory in which Saltern's programs look for their configuration.
@@ -107,15 +106,14 @@ pub enum ImportError {
     },
 }
 
-/// A file that an import writes.
+/// A file that an import writes. Only its owner may read it, because almost any value of Salt's
+/// configuration can hold a password.
 #[derive(Debug)]
 pub struct OutputFile {
     /// The path of the file.
     pub path: PathBuf,
     /// The content of the file.
     pub text: String,
-    /// Whether only the owner may read the file.
-    pub is_private: bool,
 }
 
 impl ImportOptions {
@@ -164,7 +162,6 @@ impl Import {
         let salt = options.read(Role::Minion)?;
         let conversion = convert_minion(&salt, check);
 
-        // The file stays private, because grains and module options may hold passwords.
         let file = OutputFile::configuration(Role::Minion, &conversion, &options.output_dir);
         let next_steps = minion_steps(&conversion, &options.output_dir);
         Self::new(salt, conversion, vec![file], next_steps, options)
@@ -179,9 +176,8 @@ impl Import {
         let source = absolute(&options.salt_dir);
         let Some(conversion) = cloud::convert::convert(&source)? else { return Ok(None) };
 
-        // Any of the files may hold credentials.
         let dir = options.output_dir.join("cloud");
-        let private = |(name, text)| OutputFile { path: dir.join(name), text, is_private: true };
+        let private = |(name, text)| OutputFile { path: dir.join(name), text };
         let files: Vec<OutputFile> = conversion.files.into_iter().map(private).collect();
         check_writable(&files, options)?;
 
@@ -279,7 +275,7 @@ impl OutputFile {
         }
         text += &conversion.to_yaml();
 
-        Self { path: dir.join(format!("{role}.yaml")), text, is_private: true }
+        Self { path: dir.join(format!("{role}.yaml")), text }
     }
 
     /// Fails if the file exists with content that would be lost. The packages install a file with
@@ -306,9 +302,6 @@ impl OutputFile {
         // A temporary file is private from the start.
         let mut new = AtomicFile::random_in(dir)?;
         new.write_all(self.text.as_bytes())?;
-        if !self.is_private {
-            new.file().set_permissions(Permissions::from_mode(0o644))?;
-        }
         new.commit(&self.path)?;
         Ok(())
     }

@@ -16,9 +16,6 @@ const AUTOMATION_FILE: &str = "automation.yaml";
 /// The name of the file with the access rules.
 const ACCESS_FILE: &str = "access.yaml";
 
-/// The keys of a master whose values may contain passwords.
-const SENSITIVE_KEYS: [&str; 3] = ["ext_pillar", "master_tops", "salt_options"];
-
 /// Reads and converts the configuration of a master, without writing anything.
 ///
 /// Fails if the configuration is missing or cannot be read. Unless this is a dry run, also fails if
@@ -37,36 +34,28 @@ pub fn prepare_master(options: &ImportOptions, check: Check<'_>) -> Result<Impor
 /// Returns the configuration file, followed by the automations, the access rules and a file for
 /// each password.
 fn output_files(salt: &SaltConfig, conversion: &MasterConversion, dir: &Path) -> Vec<OutputFile> {
-    // Module options may hold passwords, and so may the URL of a proxy.
-    let mut config = OutputFile::configuration(Role::Master, &conversion.config, dir);
-    config.is_private = SENSITIVE_KEYS.iter().any(|key| conversion.config.keys.contains_key(*key))
-        || config.text.contains("proxy:");
-    let mut files = vec![config];
+    let mut files = vec![OutputFile::configuration(Role::Master, &conversion.config, dir)];
 
     if let Some(rules) = conversion.automation_yaml() {
         let text = format!("# Imported from Salt, for `saltern automation push`.\n{rules}");
-
-        // The arguments of a schedule, and a returner's URL, may hold passwords.
-        let is_sensitive = |key: &String| key == "schedule" || key.starts_with("returner.");
-        let is_private = conversion.automation.keys().any(is_sensitive);
-        files.push(OutputFile { path: dir.join(AUTOMATION_FILE), text, is_private });
+        files.push(OutputFile { path: dir.join(AUTOMATION_FILE), text });
     }
 
     if conversion.access != AccessRules::default() {
         let rules = conversion.access.to_yaml();
         let text = format!("# Imported from Salt, for `saltern access push`.\n{rules}");
-        files.push(OutputFile { path: dir.join(ACCESS_FILE), text, is_private: true });
+        files.push(OutputFile { path: dir.join(ACCESS_FILE), text });
     }
     if let Some(text) =
         ldap_password(salt).filter(|_| conversion.config.keys.contains_key("auth_ldap"))
     {
-        files.push(OutputFile { path: dir.join(LDAP_PASSWORD_FILE), text, is_private: true });
+        files.push(OutputFile { path: dir.join(LDAP_PASSWORD_FILE), text });
     }
 
     for secret in &conversion.secrets {
         if let SecretValue::Text(text) = &secret.value {
             let path = secret_path(dir, &secret.name);
-            files.push(OutputFile { path, text: text.clone(), is_private: true });
+            files.push(OutputFile { path, text: text.clone() });
         }
     }
     files
@@ -74,6 +63,12 @@ fn output_files(salt: &SaltConfig, conversion: &MasterConversion, dir: &Path) ->
 
 fn secret_path(dir: &Path, name: &str) -> PathBuf {
     dir.join("secrets").join(name)
+}
+
+/// Returns `path` as one word of a command that the operator pastes into a shell.
+fn shell_word(path: &Path) -> String {
+    let path = path.to_string_lossy();
+    shlex::try_quote(&path).unwrap_or_default().into_owned()
 }
 
 /// Returns the steps that lead from the imported `file` to a running cluster.
@@ -85,17 +80,13 @@ fn master_steps(
     pillar_step: Option<String>,
 ) -> Vec<String> {
     let has = |key: &str| conversion.config.keys.contains_key(key);
-    let source = salt.dir.display();
-    let path = file.path.display();
+    let source = shell_word(&salt.dir);
+    let path = shell_word(&file.path);
 
-    let mut steps = vec![format!(
-        "Check the states and the pillar: saltern migrate assess --salt-config {source}"
-    )];
-    if file.is_private {
-        steps.push(format!(
-            "Let the master read its configuration: chgrp saltern {path}; chmod 640 {path}"
-        ));
-    }
+    let mut steps = vec![
+        format!("Check the states and the pillar: saltern migrate assess --salt-config {source}"),
+        format!("Let the master read its configuration: chgrp saltern {path}; chmod 640 {path}"),
+    ];
     let roots = ["file_roots", "pillar_roots", "reactor_roots"].into_iter().filter(|key| has(key));
     let roots: Vec<String> = roots.map(|key| format!("`{key}`")).collect();
     if let Some((last, others)) = roots.split_last() {
@@ -143,13 +134,13 @@ fn master_steps(
         let command = format!("saltern secret set {}", secret.name);
         steps.push(match &secret.value {
             SecretValue::Text(_) => {
-                let path = secret_path(output_dir, &secret.name);
-                format!("Store a password, then delete its file: {command} < {}", path.display())
+                let path = shell_word(&secret_path(output_dir, &secret.name));
+                format!("Store a password, then delete its file: {command} < {path}")
             }
             SecretValue::File(path) => format!(
                 "Store an SSH key, and add its server to /etc/ssh/ssh_known_hosts on every \
                  master: {command} < {}",
-                path.display()
+                shell_word(path)
             ),
         });
     }
@@ -158,14 +149,14 @@ fn master_steps(
         steps.push(format!(
             "Before the first host moves, start the rules and returners; schedules stay paused: \
              saltern automation push {}",
-            output_dir.join(AUTOMATION_FILE).display()
+            shell_word(&output_dir.join(AUTOMATION_FILE))
         ));
     }
 
     steps.extend(review_steps(&conversion.access));
     if conversion.access != AccessRules::default() {
-        let path = output_dir.join(ACCESS_FILE);
-        steps.push(format!("Give users their permissions: saltern access push {}", path.display()));
+        let path = shell_word(&output_dir.join(ACCESS_FILE));
+        steps.push(format!("Give users their permissions: saltern access push {path}"));
     }
 
     steps.push(format!(

@@ -418,6 +418,31 @@ fn nothing_was_lost_only_if_everything_was_checked() {
     }
 }
 
+#[test]
+fn the_configuration_is_private_and_paths_in_commands_are_quoted() {
+    use std::os::unix::fs::MetadataExt;
+
+    let main = "\
+fileserver_backend: [git]
+gitfs_remotes:
+  - https://token@git.test/a
+  - git@git.test:b: [privkey: '/k; id', pubkey: /k.pub]
+";
+    let dir = directory(&[("etc/master", main)]);
+    let options = saltern_salt_config::ImportOptions {
+        salt_dir: dir.path().join("etc"),
+        output_dir: dir.path().join("out"),
+        force: false,
+        dry_run: false,
+        salt_version: Some(3006),
+    };
+
+    let report = crate::prepare_master(&options, &check).unwrap().write().unwrap();
+
+    assert_eq!(fs::metadata(&report.files[0]).unwrap().mode() & 0o777, 0o600);
+    assert!(report.to_text().contains(" < '/k; id'\n"), "{}", report.to_text());
+}
+
 /// Returns the Rust code below `path`, without its tests.
 fn code_below(path: &std::path::Path) -> String {
     if let Ok(entries) = fs::read_dir(path) {
