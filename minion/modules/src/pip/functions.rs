@@ -12,7 +12,7 @@ use saltern_wire::Value;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 pub(crate) const FUNCTIONS: &[Function] = &[
     Function::reads("pip.freeze", |host, args| {
@@ -52,8 +52,8 @@ pub(crate) const FUNCTIONS: &[Function] = &[
 /// argument that names a virtual environment or an executable.
 ///
 /// Running pip executes code from `bin_env`. So if the minion is root and another user owns part of
-/// that path, pip runs as that user. Fails if more than one user other than root could put code
-/// there.
+/// that path or of [what Python loads](loaded_paths), pip runs as that user. Fails if more than one
+/// user other than root could put code there.
 fn read_only_pip(host: &Host, args: &Args) -> Result<Pip, FunctionError> {
     let pip = Pip::from_args(host, args)?;
     let Some(bin_env) = args
@@ -63,7 +63,7 @@ fn read_only_pip(host: &Host, args: &Args) -> Result<Pip, FunctionError> {
         return Ok(pip);
     };
 
-    let program = if host.is_file(&bin_env) {
+    let program: PathBuf = if host.is_file(&bin_env) {
         Path::new(&bin_env).into()
     } else {
         Path::new(&bin_env).join("bin/python")
@@ -75,12 +75,19 @@ fn read_only_pip(host: &Host, args: &Args) -> Result<Pip, FunctionError> {
         ))
     };
 
-    // Examine the executable and all its parent directories, both as given and with links resolved.
+    // Examine the executable, what it loads and all their parent directories, both as given and
+    // with links resolved.
+    let resolved = host.resolve(&program);
+    let mut loaded = loaded_paths(host, &program)?;
+    loaded.extend(loaded_paths(host, &resolved)?);
+    let paths = [&program, &resolved].into_iter().chain(&loaded);
+    let parts: BTreeSet<&Path> = paths.flat_map(|path| path.ancestors()).collect();
+
     // Collect the owners other than root, and look for parts that are writable by everyone, or by
     // the group if root owns them.
     let mut owners = BTreeSet::new();
     let mut is_writable_by_others = false;
-    for part in program.ancestors().chain(host.resolve(&program).ancestors()) {
+    for part in parts {
         let metadata = host
             .symlink_metadata(part)?
             .filter(|_| part.is_absolute())
@@ -91,7 +98,8 @@ fn read_only_pip(host: &Host, args: &Args) -> Result<Pip, FunctionError> {
 
         // The mode of a link is meaningless, and a sticky directory above the environment
         // (such as /tmp) does not let others replace its entries.
-        let is_protected = metadata.is_symlink() || (is_sticky && !part.starts_with(&bin_env));
+        let is_above = !part.starts_with(&bin_env) && !loaded.contains(part);
+        let is_protected = metadata.is_symlink() || (is_sticky && is_above);
         is_writable_by_others |=
             !is_protected && (is_world_writable || (metadata.uid() == 0 && is_group_writable));
         if metadata.uid() != 0 {
@@ -110,6 +118,39 @@ fn read_only_pip(host: &Host, args: &Args) -> Result<Pip, FunctionError> {
         Some(owner) => Pip { program: pip.program.runas(Some(owner.to_string())), ..pip },
         None => pip,
     })
+}
+
+/// Returns the existing paths that decide which code runs when `program`, the Python or pip of an
+/// environment, starts. These are `pyvenv.cfg`, the directories down to `site-packages`, the
+/// entries of that directory, and the package `pip`. A link is returned together with its target.
+fn loaded_paths(host: &Host, program: &Path) -> Result<BTreeSet<PathBuf>, FunctionError> {
+    let Some(bin) = program.parent() else { return Ok(BTreeSet::new()) };
+    let environment = host.resolve(bin.parent().unwrap_or(bin));
+    let mut paths = vec![host.resolve(bin).join("pyvenv.cfg"), environment.join("pyvenv.cfg")];
+
+    for lib in ["lib", "lib64"].map(|name| environment.join(name)) {
+        for version in host.children(host.resolve(&lib))? {
+            // The directory has a name such as `python3.11` or `pypy3.9`.
+            if !version.file_name().unwrap_or_default().as_encoded_bytes().starts_with(b"py") {
+                continue;
+            }
+
+            let site = host.resolve(&version).join("site-packages");
+            let pip = host.walk(host.resolve(site.join("pip")), usize::MAX)?;
+            paths.extend(pip.into_iter().map(|(path, _)| path));
+            paths.extend(host.children(host.resolve(&site))?);
+            paths.extend([site, version]);
+        }
+        paths.push(lib);
+    }
+
+    let mut existing = BTreeSet::new();
+    for path in paths.into_iter().flat_map(|path| [host.resolve(&path), path]) {
+        if host.symlink_metadata(&path)?.is_some() {
+            existing.insert(path);
+        }
+    }
+    Ok(existing)
 }
 
 /// Implements `pip.list`, which returns the installed packages whose names begin with `prefix`.

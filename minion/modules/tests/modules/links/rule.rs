@@ -342,3 +342,19 @@ fn an_archive_is_neither_packed_nor_unpacked_through_a_users_link() {
     host.call("archive.tar cf @/ada/c.tar sub cwd=/ada");
     assert_eq!(host.sh("cat victim/shadow; tar -tf ada/c.tar"), "classified\nsub");
 }
+
+#[test]
+fn pip_counts_the_owners_of_what_python_loads() {
+    let site = "env/lib/python3.11/site-packages";
+    for path in ["env/pyvenv.cfg", site, &format!("{site}/a.pth"), &format!("{site}/pip/a/b.py")] {
+        let host = host_with_ada(&format!(
+            "mkdir -p env/bin {site}/pip/a
+             touch env/bin/python env/pyvenv.cfg {site}/a.pth {site}/pip/a/b.py
+             chown 1 env/bin/python; chown 2 {path}"
+        ));
+
+        for bin_env in ["/env", "/env/bin/python"] {
+            host.assert_call_fails(&format!("pip.list bin_env={bin_env}"), "more than one user");
+        }
+    }
+}
