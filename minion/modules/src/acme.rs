@@ -62,7 +62,7 @@ fn cert(host: &Host, args: &Args) -> CheckResult {
                 host.execute(&certbot)?;
             }
             let key = host.follow(format!("{LIVE_DIR}/{name}/privkey.pem"))?;
-            host.set_permissions(&key, permissions)
+            host.set_permissions(&key, None, permissions)
         })?;
 
         let mut changes = json!({"new": {"not_after": expiry_of(host, &name)?}});

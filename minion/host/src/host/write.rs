@@ -12,7 +12,7 @@ use super::{HostMut, cannot};
 use crate::FunctionError;
 use crate::paths::{LastLink, ResolvedPath, TemporaryName, none_if_missing};
 use crate::undo::{Extent, Intent};
-use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid, XattrFlags};
+use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid, XattrFlags};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Seek};
 use std::os::fd::AsRawFd;
@@ -286,30 +286,36 @@ impl HostMut {
     /// Sets the owner and mode of `path`. A symbolic link is not followed: it gets the owner
     /// itself, and has no mode.
     ///
-    /// Fails if `path` does not exist or cannot be changed, or if another user's link in it leads
-    /// to a directory that this user does not own.
+    /// Pass the `expected` type if a check has chosen `permissions` for it. The owner of the parent
+    /// directory can swap the file at any time, and the mode of a directory would make a set-gid
+    /// program of a regular file.
+    ///
+    /// Fails if `path` does not exist, has another type or cannot be changed, or if another user's
+    /// link in it leads to a directory that this user does not own.
     pub fn set_permissions(
         &self,
         path: &Path,
+        expected: Option<FileType>,
         permissions: Permissions,
     ) -> Result<(), FunctionError> {
         self.change_attributes_at("set the owner and mode of", path, |location| {
-            permissions.apply(&location.handle()?)
+            permissions.apply(&handle_of_type(location, expected)?)
         })
     }
 
     /// Sets the owner and mode of `path`, which was found by walking `dir`. No link between `dir`
     /// and `path` is followed, and a file that has since disappeared is skipped.
     ///
-    /// Fails if `path` is not inside `dir` or cannot be changed.
+    /// Fails if `path` is not inside `dir`, lacks the `expected` type, or cannot be changed.
     pub fn set_permissions_below(
         &self,
         dir: &Path,
         path: &Path,
+        expected: Option<FileType>,
         permissions: Permissions,
     ) -> Result<(), FunctionError> {
         self.change_below("set the owner and mode of", dir, path, Extent::Attributes, |location| {
-            permissions.apply(&location.handle()?)
+            permissions.apply(&handle_of_type(location, expected)?)
         })
     }
 
@@ -441,6 +447,17 @@ impl HostMut {
         self.root() == Path::new("/")
             && ["/proc", "/sys"].iter().any(|kernel_dir| location.path().starts_with(kernel_dir))
     }
+}
+
+/// Returns an `O_PATH` descriptor of the file at `location`. Fails if a type is `expected`, and the
+/// file has another one.
+fn handle_of_type(location: &ResolvedPath<'_>, expected: Option<FileType>) -> io::Result<File> {
+    let handle = location.handle()?;
+    let actual = FileType::from_raw_mode(handle.metadata()?.mode());
+    if expected.is_some_and(|expected| expected != actual) {
+        return Err(io::Error::other("a file of another type has taken its place"));
+    }
+    Ok(handle)
 }
 
 /// Returns an unused temporary name next to `location`, for the file that will replace it.

@@ -371,7 +371,10 @@ impl Extraction {
         // links in it are no longer trusted, and changing them may be refused.
         let mut paths = Vec::from_iter(paths);
         paths.sort();
-        paths.iter().rev().try_for_each(|path| host.set_permissions_below(&self.dir, path, owner))
+        paths
+            .iter()
+            .rev()
+            .try_for_each(|path| host.set_permissions_below(&self.dir, path, None, owner))
     }
 
     /// Unpacks the archive, sets modes and ownership, and returns the state's result.

@@ -204,7 +204,7 @@ pub(super) fn reset_modes<'a>(
 ) -> Result<(), FunctionError> {
     for member in members {
         let mode = if member.kind == MemberKind::Directory { 0o777 } else { 0o666 } & !host.umask();
-        host.set_permissions_below(dir, &dir.join(&member.path), Permissions::mode(mode))?;
+        host.set_permissions_below(dir, &dir.join(&member.path), None, Permissions::mode(mode))?;
     }
     Ok(())
 }

@@ -6,6 +6,7 @@ use crate::{
     Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, StateResult,
     python,
 };
+use rustix::fs::FileType;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::os::unix::fs::MetadataExt;
@@ -33,6 +34,8 @@ struct OwnershipFix {
     path: PathBuf,
     /// The target to change instead of `path`, if `path` is a symlink and `follow_symlinks` is set.
     link_target: Option<PathBuf>,
+    /// The type for which `ownership` was chosen.
+    file_type: FileType,
     ownership: Ownership,
     /// The differences, in the form that the state reports.
     changes: Map,
@@ -120,7 +123,8 @@ impl DesiredDirectory {
 
             let changes = ownership.changes(host, &metadata);
             if !changes.is_empty() {
-                fixes.push(OwnershipFix { path, link_target, ownership, changes });
+                let file_type = FileType::from_raw_mode(metadata.mode());
+                fixes.push(OwnershipFix { path, link_target, file_type, ownership, changes });
             }
         }
 
@@ -183,8 +187,8 @@ fn apply_fixes(host: &HostMut, dir: &Path, fixes: &[OwnershipFix]) -> Result<(),
     let permissions: Vec<_> =
         fixes.iter().map(|fix| fix.ownership.permissions(host)).collect::<Result<_, _>>()?;
     fixes.iter().zip(permissions).try_for_each(|(fix, permissions)| match &fix.link_target {
-        Some(target) => host.set_permissions(target, permissions),
-        None => host.set_permissions_below(dir, &fix.path, permissions),
+        Some(target) => host.set_permissions(target, Some(fix.file_type), permissions),
+        None => host.set_permissions_below(dir, &fix.path, Some(fix.file_type), permissions),
     })
 }
 

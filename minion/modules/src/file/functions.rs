@@ -81,6 +81,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
         let mode = ownership::mode(args, "mode")?;
         host.set_permissions(
             &host.follow(absolute_path_arg(host, args, "path")?)?,
+            None,
             Permissions { mode, ..Permissions::default() },
         )?;
         return_value(mode.map(|mode| format!("{mode:04o}")))
@@ -210,7 +211,7 @@ fn chown(host: &HostMut, args: &Args, follow_symlinks: bool) -> FunctionResult {
         return Ok(FunctionOutput { value: message.into(), retcode: 1 });
     }
 
-    host.set_permissions(&path, owner.permissions(host)?).and(return_value(Value::Null))
+    host.set_permissions(&path, None, owner.permissions(host)?).and(return_value(Value::Null))
 }
 
 /// Creates the directory `path` and its missing parents, with the `user`, `group` and `mode`

@@ -7,11 +7,13 @@ use crate::host::{Permissions, cache_dir, cannot};
 use crate::paths::TemporaryFile;
 use crate::source::ContentSource;
 use crate::{Args, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program, StateResult};
+use rustix::fs::{FileType, Mode};
 use saltern_wire::master_options::SaltVersion;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::fs::Metadata;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// A file that a state manages, with its condition at the time of the check.
@@ -93,8 +95,10 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
         file.ownership.mode = source_mode(host, &origin)?;
     }
 
-    // A file that already has the expected checksum does not need its source.
+    // A file that already has the expected checksum does not need its source, unless it is written
+    // again as a set-id program.
     if let Some(checksum) = checksum
+        && !file.needs_set_id_change(host)?
         && host.link(&file.path).is_none()
         && let Some(old) = host.open(&file.path)?
         && checksum.matches(old).map_err(cannot("read", &file.name))?
@@ -226,9 +230,9 @@ impl ManagedFile {
             return CheckOutcome::in_sync(format!("File {name} {state}"));
         }
 
-        // Rewrite the file only if its content differs. If the only difference is one that the
-        // `ignore_*` arguments cover, states that watch this one are not triggered.
-        let content = content.filter(|_| changes.contains_key("diff"));
+        // If the only difference is one that the `ignore_*` arguments cover, states that watch this
+        // one are not triggered.
+        let has_new_content = changes.contains_key("diff");
         let skip_req = is_ignored && changes.len() == 1;
         let mut report = StateResult::new(format!("File {name} updated"), changes.clone());
         report.skip_req = skip_req;
@@ -237,7 +241,13 @@ impl ManagedFile {
         }
         CheckOutcome::needs_change(
             StateResult { skip_req, ..self.predicted_result(changes.into()) },
-            move |host| self.apply(host, content).map(|()| report),
+            move |host| {
+                match content {
+                    Some(content) if has_new_content => self.write(host, &content)?,
+                    content => self.set_attributes(host, content.as_ref())?,
+                }
+                Ok(report)
+            },
         )
     }
 
@@ -285,22 +295,55 @@ impl ManagedFile {
         }
 
         CheckOutcome::needs_change(self.predicted_result(predicted), move |host| {
-            self.apply(host, content.or(Some(Content::Bytes(Vec::new()))))?;
+            self.write(host, &content.unwrap_or(Content::Bytes(Vec::new())))?;
             Ok(StateResult::new(comment, changes))
         })
     }
 
-    /// Writes `content` to the file with the desired owner, mode and attributes. If `content` is
-    /// `None`, sets only those and keeps the file's content.
-    fn apply(&self, host: &HostMut, content: Option<Content>) -> Result<(), FunctionError> {
+    /// Returns whether the desired mode makes a set-uid or set-gid program of the file.
+    fn is_set_id(&self) -> bool {
+        self.ownership.mode.is_some_and(|mode| mode & (Mode::SUID | Mode::SGID).bits() != 0)
+    }
+
+    /// Returns whether the file is to be a set-id program, and needs a change of its attributes.
+    fn needs_set_id_change(&self, host: &Host) -> Result<bool, FunctionError> {
+        let Some(metadata) = self.metadata.as_ref().filter(|_| self.is_set_id()) else {
+            return Ok(false);
+        };
+        Ok(!self.ownership.changes(host, metadata).is_empty()
+            || !attributes::changes(host, &self.args, &self.path)?.is_empty())
+    }
+
+    /// Gives the existing file the desired owner, mode and attributes. `content` is the desired
+    /// content, if the check has found it in the file.
+    fn set_attributes(
+        &self,
+        host: &HostMut,
+        content: Option<&Content>,
+    ) -> Result<(), FunctionError> {
+        let path = &self.path;
+        let mut permissions = self.ownership.permissions(host)?;
+        attributes::with_attributes(host, &self.args, path, || {
+            // A set-id program gets a new file. A user may have swapped the present one since the
+            // check, or still have it mapped, and writing to a mapping does not clear the bits.
+            if let Some(content) = content.filter(|_| self.is_set_id()) {
+                return host.replace(path, &mut content.open()?, permissions);
+            }
+
+            // An owner or group that was right is left alone, so that no other file can get it.
+            let checked = self.metadata.as_ref();
+            permissions.uid.take_if(|uid| checked.is_some_and(|old| old.uid() == *uid));
+            permissions.gid.take_if(|gid| checked.is_some_and(|old| old.gid() == *gid));
+            let expected = checked.map(|old| FileType::from_raw_mode(old.mode()));
+            host.set_permissions(path, expected, permissions)
+        })
+    }
+
+    /// Writes `content` to the file with the desired owner, mode and attributes.
+    fn write(&self, host: &HostMut, content: &Content) -> Result<(), FunctionError> {
         let args = &self.args;
         let path = &self.path;
         let mut permissions = self.ownership.permissions(host)?;
-        let Some(content) = content else {
-            return attributes::with_attributes(host, args, path, || {
-                host.set_permissions(path, permissions)
-            });
-        };
 
         if host.link(path).is_some()
             && let Ok(Some(target)) = host.metadata(path)
@@ -314,7 +357,7 @@ impl ManagedFile {
                 .or(Permissions { mode: target.mode.map(|mode| mode & 0o777), ..target });
         }
 
-        self.run_check_cmd(host, &content, permissions)?;
+        self.run_check_cmd(host, content, permissions)?;
         ensure_parent(
             host,
             args,

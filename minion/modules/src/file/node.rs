@@ -37,7 +37,7 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
             host.change_at("create", &path, |location| {
                 Ok(mknodat(CWD, location.pinned_path(), file_type, Mode::empty(), device)?)
             })?;
-            host.set_permissions(&path, permissions)?;
+            host.set_permissions(&path, Some(file_type), permissions)?;
             Ok(StateResult::new("", changes))
         });
     };
@@ -53,6 +53,6 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
         return CheckOutcome::in_sync(format!("{kind} {name} is in the correct state"));
     }
     CheckOutcome::known_change(&format!("{kind} {name}"), "updated", changes.into(), move |host| {
-        host.set_permissions(&path, owner.permissions(host)?)
+        host.set_permissions(&path, Some(file_type), owner.permissions(host)?)
     })
 }

@@ -8,7 +8,7 @@ use crate::{
     Access, Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program,
     StateResult,
 };
-use rustix::fs::{Timespec, Timestamps, UTIME_NOW};
+use rustix::fs::{FileType, Timespec, Timestamps, UTIME_NOW};
 use serde_json::json;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
@@ -272,7 +272,10 @@ pub(super) fn copy_tree(
         );
     }
 
-    host.set_permissions(to, final_permissions)
+    // A directory can be copied into an existing link to a directory.
+    let is_dir = metadata.is_dir() && host.link(to).is_none();
+    let expected = if is_dir { FileType::Directory } else { FileType::Symlink };
+    host.set_permissions(to, Some(expected), final_permissions)
 }
 
 /// Moves `from` to `to`, replacing anything that is there.

@@ -2,6 +2,7 @@
 
 use super::{Ownership, absolute_path_arg, ensure_parent, ownership, paths};
 use crate::{Args, CheckOutcome, CheckResult, FunctionError, Host, StateResult};
+use rustix::fs::FileType;
 use serde_json::json;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -45,7 +46,7 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
             changes.clone(),
         );
         return CheckOutcome::needs_change(predicted, move |host| {
-            host.set_permissions(name.as_ref(), owner.permissions(host)?)?;
+            host.set_permissions(name.as_ref(), Some(FileType::Symlink), owner.permissions(host)?)?;
             Ok(StateResult::new(
                 format!("Set ownership of symlink {name} to {owner_label}"),
                 changes,
@@ -92,7 +93,7 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
         }
 
         host.symlink(path, target.as_ref())?;
-        host.set_permissions(path, permissions)?;
+        host.set_permissions(path, Some(FileType::Symlink), permissions)?;
         Ok(StateResult::new(
             format!("Created new symlink {name} -> {target}"),
             json!({"new": name}),

@@ -322,7 +322,7 @@ impl Container {
         }
 
         // LXC uses this mode too. It keeps the host's users away from set-id programs inside.
-        host.set_permissions(&staging, crate::host::Permissions::mode(0o770))?;
+        host.set_permissions(&staging, None, crate::host::Permissions::mode(0o770))?;
         match label {
             Some(label) => host.write(staging.join(LABEL_FILE), label, 0o644)?,
             None => host.remove(staging.join(LABEL_FILE))?,

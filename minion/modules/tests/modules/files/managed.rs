@@ -364,3 +364,21 @@ fn arguments_that_do_nothing_cause_a_warning() {
     let serialized = host.run("file.serialize", &arguments, false);
     assert!(serialized.warnings[0].contains("is ignored unless merge_if_exists"), "{serialized:?}");
 }
+
+#[test]
+fn managed_content_gets_set_id_bits_only_in_a_new_file() {
+    // The second name stands for a user who still has the file open.
+    let host = Sandbox::new("echo a >srv/a; for f in f g h; do echo a >$f; ln $f $f.held; done");
+    let hash = host.sh("sha256sum srv/a | cut -c-64");
+
+    for file in [
+        json!({"name": "/f", "contents": "a"}),
+        json!({"name": "/g", "source": "/srv/a", "source_hash": hash}),
+        json!({"name": "/h"}),
+    ] {
+        let changes = host.assert_converges(MANAGED, with(&file, json!({"mode": "4755"})));
+        assert_eq!(changes, json!({"mode": "4755"}));
+    }
+
+    assert_eq!(host.sh("stat -c %a f.held g.held h.held"), "644\n644\n4755");
+}

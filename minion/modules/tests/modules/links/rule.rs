@@ -7,6 +7,7 @@ use crate::files::sandbox::Sandbox;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use saltern_modules::{HostMut, Invocation, NoTree};
 use serde_json::{Value, json};
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::rc::Rc;
@@ -357,4 +358,20 @@ fn pip_counts_the_owners_of_what_python_loads() {
             host.assert_call_fails(&format!("pip.list bin_env={bin_env}"), "more than one user");
         }
     }
+}
+
+#[test]
+fn a_file_that_is_swapped_with_a_directory_does_not_get_the_mode_of_the_directory() {
+    let host = host_with_ada("mkdir ada/shared; touch ada/program");
+    let program = std::fs::File::open(host.real_path("/ada/program")).expect("opened");
+    let directory = std::fs::File::open(host.real_path("/ada/shared")).expect("opened");
+    let state =
+        json!({"name": "/ada", "dir_mode": "2775", "file_mode": "0644", "recurse": ["mode"]});
+
+    while_exchanging(&host.real_path("/ada/shared"), &host.real_path("/ada/program"), 500, || {
+        directory.set_permissions(std::fs::Permissions::from_mode(0o755)).expect("reset");
+        host.run("file.directory", &state, false);
+
+        assert_eq!(program.metadata().expect("metadata").permissions().mode() & 0o2000, 0);
+    });
 }
