@@ -8,9 +8,10 @@
 //! **Caveat.** Some files cannot be replaced and are overwritten in place: mount points, such as
 //! `/etc/hosts` in a container, and the kernel's files in `/proc` and `/sys`.
 
+use super::read::open_regular;
 use super::{HostMut, cannot};
 use crate::FunctionError;
-use crate::paths::{LastLink, ResolvedPath, TemporaryName, none_if_missing};
+use crate::paths::{LastLink, ResolvedPath, Resolver, TemporaryName, none_if_missing};
 use crate::undo::{Extent, Intent};
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid, XattrFlags};
 use std::fs::{self, File};
@@ -213,7 +214,7 @@ impl HostMut {
     ) -> Result<(), FunctionError> {
         self.replace_with_attributes(path, content, permissions, |old, new| {
             if let Some(old) = old {
-                copy_attributes(old, new);
+                copy_attributes(self.resolver(), old, new);
             }
             Ok(())
         })
@@ -300,6 +301,23 @@ impl HostMut {
     ) -> Result<(), FunctionError> {
         self.change_attributes_at("set the owner and mode of", path, |location| {
             permissions.apply(&handle_of_type(location, expected)?)
+        })
+    }
+
+    /// Sets the owner and mode of the regular file at `path`, whose content the minion manages. As
+    /// with [`Self::replace`], a file that is taken from an untrusted user loses its ACL.
+    ///
+    /// Fails like [`Self::set_permissions`].
+    pub fn take_over(&self, path: &Path, permissions: Permissions) -> Result<(), FunctionError> {
+        self.change_attributes_at("set the owner and mode of", path, |location| {
+            let file = open_regular(location)?;
+            let old_uid = file.metadata()?.uid();
+            if is_taken_from_user(self.resolver(), old_uid, permissions.uid.unwrap_or(old_uid)) {
+                // The user can add an ACL until the owner has changed.
+                Permissions { mode: None, ..permissions }.apply(&file)?;
+                let _ = rustix::fs::fremovexattr(&file, ACCESS_ACL);
+            }
+            permissions.apply(&file)
         })
     }
 
@@ -493,17 +511,23 @@ fn overwrite(
 
 /// Copies ACLs, the SELinux label and `user.*` extended attributes from `old` to `new`, ignoring
 /// errors. File capabilities are not copied, because they apply only to the old content.
-fn copy_attributes(old: &ResolvedPath<'_>, new: &File) {
+///
+/// `new` must have its owner. It gets no ACL if it is [taken from a user](is_taken_from_user).
+fn copy_attributes(resolver: Resolver<'_>, old: &ResolvedPath<'_>, new: &File) {
     // Remove the ACL that the new file inherited from its directory. The old file may not have had
     // one.
     let _ = rustix::fs::fremovexattr(new, ACCESS_ACL);
     let Ok(old) = old.open(OFlags::RDONLY) else { return };
+    let (Ok(before), Ok(after)) = (old.metadata(), new.metadata()) else { return };
+    let keeps_acl = !is_taken_from_user(resolver, before.uid(), after.uid());
 
     let mut names = vec![0u8; XATTR_BYTES_MAX];
     let mut value = vec![0u8; XATTR_BYTES_MAX];
     let len = rustix::fs::flistxattr(&old, &mut names[..]).unwrap_or(0);
     let should_copy = |name: &&[u8]| {
-        name.starts_with(b"user.") || name.starts_with(b"system.") || *name == b"security.selinux"
+        name.starts_with(b"user.")
+            || (keeps_acl && name.starts_with(b"system."))
+            || *name == b"security.selinux"
     };
     for name in names[..len].split(|byte| *byte == 0).filter(should_copy) {
         if let Ok(len) = rustix::fs::fgetxattr(&old, name, &mut value[..]) {
@@ -513,6 +537,12 @@ fn copy_attributes(old: &ResolvedPath<'_>, new: &File) {
             let _ = rustix::fs::fsetxattr(new, name, &value[..len], XattrFlags::empty());
         }
     }
+}
+
+/// Returns whether a file passes from an untrusted user to another owner. That user may have put an
+/// ACL on it, in order to read what the minion writes there.
+fn is_taken_from_user(resolver: Resolver<'_>, old_uid: u32, new_uid: u32) -> bool {
+    old_uid != new_uid && !resolver.trusts(old_uid)
 }
 
 /// Clears the mask and the entry for others in `acl`, so that it admits only the owner until the

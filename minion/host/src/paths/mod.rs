@@ -236,7 +236,7 @@ impl<'a> Resolver<'a> {
     }
 
     /// Returns whether `uid` is root, the minion's own user, or the additionally trusted user.
-    fn trusts(self, uid: u32) -> bool {
+    pub(crate) fn trusts(self, uid: u32) -> bool {
         uid == 0 || Some(uid) == self.also_trusted || uid == rustix::process::geteuid().as_raw()
     }
 

@@ -31,6 +31,8 @@ struct ManagedFile {
     /// The description of a merge by `file.serialize`, which a real run reports instead of the
     /// diff.
     data_diff: Option<Value>,
+    /// Whether the file has the checksum of its source, which was therefore not fetched.
+    has_checksum: bool,
 }
 
 /// Checks the `file.managed` state. A remote source is downloaded only if it is needed for the
@@ -103,6 +105,7 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
         && let Some(old) = host.open(&file.path)?
         && checksum.matches(old).map_err(cannot("read", &file.name))?
     {
+        file.has_checksum = true;
         return file.compare(host, None);
     }
 
@@ -178,7 +181,15 @@ impl ManagedFile {
         let ownership = Ownership::read(args)?.with_mode(mode);
         ownership.for_parent_dirs(args)?;
         attributes::desired_flags(args)?;
-        Ok(Self { args: args.clone(), metadata, name, path, ownership, data_diff: None })
+        Ok(Self {
+            args: args.clone(),
+            metadata,
+            name,
+            path,
+            ownership,
+            data_diff: None,
+            has_checksum: false,
+        })
     }
 
     /// Returns the state's comment if the file is skipped because it is missing and `create` is
@@ -334,6 +345,10 @@ impl ManagedFile {
             let checked = self.metadata.as_ref();
             permissions.uid.take_if(|uid| checked.is_some_and(|old| old.uid() == *uid));
             permissions.gid.take_if(|gid| checked.is_some_and(|old| old.gid() == *gid));
+            if content.is_some() || self.has_checksum {
+                return host.take_over(path, permissions);
+            }
+
             let expected = checked.map(|old| FileType::from_raw_mode(old.mode()));
             host.set_permissions(path, expected, permissions)
         })

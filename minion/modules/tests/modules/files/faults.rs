@@ -223,3 +223,35 @@ fn an_edited_file_does_not_inherit_the_default_acl_of_its_directory() {
     host.assert_converges("file.append", json!({"name": "/srv/f", "text": "b"}));
     assert_eq!(host.sh("touch srv/new; ls -l srv | grep -c +"), "1");
 }
+
+#[test]
+fn a_managed_file_loses_the_acl_of_the_user_from_whom_it_is_taken() {
+    saltern_skip::unless_root();
+
+    // The ACL lets user 1 read.
+    let acl = "02000000 01000600ffffffff 0200040001000000 04000000ffffffff 10000400ffffffff \
+               20000000ffffffff";
+    let acl = hex::decode(acl.replace(' ', "")).expect("digits");
+
+    for (old_owner, new_owner, contents, keeps_acl) in [
+        (1, 0, Some("secret"), false),
+        (1, 0, Some("old"), false),
+        (1, 0, None, true),
+        (1, 1, Some("secret"), true),
+        (0, 2, Some("secret"), true),
+    ] {
+        let host = Sandbox::new(&format!("echo old >f; chown {old_owner} f"));
+        let flags = rustix::fs::XattrFlags::empty();
+        let stored =
+            rustix::fs::setxattr(host.real_path("/f"), "system.posix_acl_access", &acl, flags);
+        if stored == Err(rustix::io::Errno::NOTSUP) {
+            saltern_skip::skip("it needs a file system with ACLs");
+        }
+        stored.expect("the ACL is stored");
+
+        let file = json!({"name": "/f", "user": new_owner, "mode": "0640", "contents": contents});
+        host.assert_converges("file.managed", file.clone());
+
+        assert_eq!(host.sh("ls -l f").contains('+'), keeps_acl, "{old_owner}: {file}");
+    }
+}
