@@ -1,7 +1,7 @@
 //! Describes what is at a path, so that it can be compared and restored. Times are left out: with
 //! its old time, systemd would not notice that a unit file is back.
 
-use rustix::fs::{OFlags, XattrFlags};
+use rustix::fs::{Mode, OFlags, XattrFlags};
 use rustix::io::Errno;
 use saltern_modules::Host;
 use saltern_modules::host::{ACCESS_ACL, Permissions};
@@ -11,6 +11,7 @@ use serde_bytes::ByteBuf;
 use std::collections::BTreeMap;
 use std::fs::{File, Metadata};
 use std::io::{self, Read, Write};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -96,9 +97,13 @@ impl Snapshot {
 
     /// Describes what is at `location`, without reading it.
     pub(super) fn without_content(location: &ResolvedPath<'_>) -> io::Result<Self> {
-        let Some(metadata) = none_if_missing(location.metadata())? else {
+        // All attributes must come from the same file, whatever a user renames.
+        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let handle = rustix::fs::open(location.pinned_path(), flags, Mode::empty());
+        let Some(handle) = none_if_missing(handle.map(File::from).map_err(io::Error::from))? else {
             return Ok(Self::default());
         };
+        let metadata = handle.metadata()?;
 
         let kind = if metadata.is_dir() {
             Kind::Directory
@@ -109,7 +114,7 @@ impl Snapshot {
         } else {
             Kind::Special
         };
-        Ok(Self { kind, attributes: Attributes::read(location, &metadata) })
+        Ok(Self { kind, attributes: Attributes::read(&handle, &metadata) })
     }
 
     /// Returns the content, if this is a regular file that has been read.
@@ -134,14 +139,26 @@ impl Snapshot {
 
     /// Gives the attributes of this snapshot to the file at `location`.
     ///
-    /// Fails if they are [privileged](Self::is_privileged), and that file has another owner, group
-    /// or content.
+    /// Fails if that file has another type. If they are [privileged](Self::is_privileged), also
+    /// fails if it has another owner, group or content.
     pub(super) fn apply_attributes(&self, location: &ResolvedPath<'_>) -> io::Result<()> {
+        // The owner of the directory can swap the file at any time, so only a handle is used.
         if !self.is_privileged() {
-            return self.attributes.apply(&location.handle()?, &location.pinned_path());
+            let handle = location.handle()?;
+            let found = handle.metadata()?.file_type();
+            let has_same_type = match self.kind {
+                Kind::Directory => found.is_dir(),
+                Kind::Link(_) => found.is_symlink(),
+                Kind::File(_) => found.is_file(),
+                Kind::Special => !(found.is_dir() || found.is_symlink() || found.is_file()),
+                Kind::Absent | Kind::BehindLink => false,
+            };
+            if !has_same_type {
+                return Err(io::Error::other("another file has taken its place"));
+            }
+            return self.attributes.apply(&handle);
         }
 
-        // The owner of the directory can swap the file at any time, so only the handle is used.
         let file = location.open(OFlags::RDONLY)?;
         let metadata = file.metadata()?;
         let is_same = metadata.is_file()
@@ -152,7 +169,7 @@ impl Snapshot {
         }
 
         let extended = &self.attributes.extended;
-        for name in read_extended(&location.pinned_path()).keys() {
+        for name in read_extended(&file).keys() {
             if !extended.contains_key(name) {
                 rustix::fs::fremovexattr(&file, name.as_slice())?;
             }
@@ -183,13 +200,13 @@ impl Content {
 }
 
 impl Attributes {
-    /// Returns the attributes of the file at `location`, which has this `metadata`.
-    pub(super) fn read(location: &ResolvedPath<'_>, metadata: &Metadata) -> Self {
+    /// Returns the attributes of the open `file`, which has this `metadata`.
+    pub(super) fn read(file: &File, metadata: &Metadata) -> Self {
         Self {
             uid: metadata.uid(),
             gid: metadata.gid(),
             mode: metadata.mode() & 0o7777,
-            extended: read_extended(&location.pinned_path()),
+            extended: read_extended(file),
         }
     }
 
@@ -211,29 +228,37 @@ impl Attributes {
         }
     }
 
-    /// Gives these attributes to the file at `path`, which is open as `handle`.
-    fn apply(&self, handle: &File, path: &Path) -> io::Result<()> {
+    /// Gives these attributes to the file that is open as `handle`.
+    fn apply(&self, handle: &File) -> io::Result<()> {
         // An ACL changes the mode, so the permissions are set before and after it.
         self.permissions().apply(handle)?;
 
-        let current = read_extended(path);
+        let path = path_of(handle);
+        let current = read_extended(handle);
         for name in current.keys().filter(|name| !self.extended.contains_key(*name)) {
-            rustix::fs::lremovexattr(path, name.as_slice())?;
+            rustix::fs::removexattr(&path, name.as_slice())?;
         }
         for (name, value) in &self.extended {
             if current.get(name) != Some(value) {
-                rustix::fs::lsetxattr(path, name.as_slice(), value, XattrFlags::empty())?;
+                rustix::fs::setxattr(&path, name.as_slice(), value, XattrFlags::empty())?;
             }
         }
         self.permissions().apply(handle)
     }
 }
 
-/// Returns the extended attributes of `path`, without following a link. A file system that does not
-/// support them has none. Those that the kernel computes from the file itself are left out.
-fn read_extended(path: &Path) -> BTreeMap<ByteBuf, ByteBuf> {
+/// Returns a path that leads to the open `file` itself, even if that is a link. The system calls
+/// for extended attributes do not accept an `O_PATH` descriptor.
+fn path_of(file: &File) -> PathBuf {
+    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
+}
+
+/// Returns the extended attributes of `file`. A file system that does not support them has none.
+/// Those that the kernel computes from the file itself are left out.
+fn read_extended(file: &File) -> BTreeMap<ByteBuf, ByteBuf> {
+    let path = path_of(file);
     let mut names = vec![0u8; XATTR_BYTES_MAX];
-    let length = rustix::fs::llistxattr(path, &mut names[..]).unwrap_or(0);
+    let length = rustix::fs::listxattr(&path, &mut names[..]).unwrap_or(0);
 
     let mut extended = BTreeMap::new();
     for name in names[..length].split(|byte| *byte == 0) {
@@ -241,7 +266,7 @@ fn read_extended(path: &Path) -> BTreeMap<ByteBuf, ByteBuf> {
             continue;
         }
         let mut value = vec![0u8; XATTR_BYTES_MAX];
-        if let Ok(length) = rustix::fs::lgetxattr(path, name, &mut value[..]) {
+        if let Ok(length) = rustix::fs::getxattr(&path, name, &mut value[..]) {
             extended.insert(ByteBuf::from(name), ByteBuf::from(&value[..length]));
         }
     }
@@ -261,5 +286,29 @@ pub(super) mod path_bytes {
 
     pub fn deserialize<'a, D: Deserializer<'a>>(deserializer: D) -> Result<PathBuf, D::Error> {
         serde_bytes::deserialize(deserializer).map(|bytes| OsString::from_vec(bytes).into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saltern_modules::paths::Resolver;
+
+    #[test]
+    fn a_file_in_the_place_of_a_directory_does_not_get_its_attributes() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("shared");
+        let location = Resolver::below(dir.path()).locate(Path::new("/shared"), LastLink::Keep);
+        let location = location.unwrap();
+        location.create_directory().unwrap();
+        let mut snapshot = Snapshot::without_content(&location).unwrap();
+        snapshot.attributes.mode = 0o2775;
+        snapshot.apply_attributes(&location).unwrap();
+
+        location.remove_directory().unwrap();
+        std::fs::write(&path, "program").unwrap();
+
+        assert!(snapshot.apply_attributes(&location).is_err());
+        assert_eq!(path.metadata().unwrap().mode() & SET_ID_BITS, 0);
     }
 }

@@ -371,12 +371,12 @@ impl Writer {
         let mut copies = &Files::get(&mut self.files, &self.journal.dir)?.content;
         copies.seek(SeekFrom::Start(offset))?;
         // A copy that has filled the disk must not keep the space from the change itself.
-        let content = Content::copy(file.take(metadata.len()), copies)
+        let content = Content::copy((&file).take(metadata.len()), copies)
             .inspect_err(|_| drop(copies.set_len(offset)))?;
         self.content_bytes += content.bytes;
         self.has_unsynced_content = true;
 
-        let attributes = Attributes::read(entry, &metadata);
+        let attributes = Attributes::read(&file, &metadata);
         let snapshot = Snapshot { kind: Kind::File(Some(content)), attributes };
         Ok(Record::Before { state, path, snapshot, backup: Backup::At(offset) })
     }
