@@ -45,7 +45,6 @@ pub(crate) struct ChangedState {
     /// Whether some of its records may be missing.
     pub(super) is_unsynced: bool,
     pub(super) is_unchanged: bool,
-    pub(super) has_shown_diff: bool,
 }
 
 /// A path that the run has changed once or more.
@@ -62,6 +61,8 @@ pub(super) struct ChangedPath {
     pub is_copy: bool,
     /// Whether a program or a person has written to it during the run, after one of its states.
     pub has_foreign_content: bool,
+    /// The content that its state has left there, if that state's result has a diff.
+    pub shown_content: Option<Content>,
 }
 
 /// A call that reverses a change.
@@ -165,6 +166,7 @@ impl Journal {
                     after: None,
                     is_copy,
                     has_foreign_content: false,
+                    shown_content: None,
                 };
                 let known = self.paths.entry(path).or_insert_with(|| new.clone());
 
@@ -214,8 +216,12 @@ impl Journal {
                 self.edit_state(state, |state| {
                     state.is_unsynced = false;
                     state.is_unchanged = is_unchanged;
-                    state.has_shown_diff = has_shown_diff;
                 });
+                if has_shown_diff {
+                    for known in self.paths.values_mut().filter(|known| known.state == state) {
+                        known.shown_content = known.after.as_ref().and_then(Snapshot::content);
+                    }
+                }
             }
             Record::Closed => self.is_closed = true,
             Record::Called { position, by } => {

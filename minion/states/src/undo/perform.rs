@@ -347,10 +347,12 @@ impl OperatorUndo {
                 changes.insert("target".into(), json!(target.to_string_lossy()));
             }
             (Kind::File(_), Kind::File(_)) => {
-                // More people can read a job's result than a private file.
+                // More people can read a job's result than a private file. A diff that the run has
+                // shown says nothing about what was written afterwards.
                 let state = &self.journal.states[known.state];
-                let is_public = state.has_shown_diff
-                    || (old.mode & new.mode & 0o004 != 0 && can_anyone_reach(host, path));
+                let is_public =
+                    known.shown_content.is_some_and(|shown| current.content() == Some(shown))
+                        || (old.mode & new.mode & 0o004 != 0 && can_anyone_reach(host, path));
                 let diff = if is_public && !state.info.is_hidden {
                     let present = host.read(path).map_err(reason_of)?.unwrap_or_default();
                     unified_diff(host, &present, &former_content(&self.journal, known)?)

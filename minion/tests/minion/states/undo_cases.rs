@@ -233,6 +233,24 @@ fn set_id_bits_return_only_with_the_former_content() {
 }
 
 #[test]
+fn the_reverse_diff_of_a_private_file_has_only_what_the_run_has_shown() {
+    for (command, expected) in
+        [("test -f @/f", "-port=2"), ("cat @/key >> @/f", "<show_changes=False>")]
+    {
+        let sls = format!(
+            "edit: {{file.managed: [name: @/f, contents: port=2]}}\n\
+             later: {{cmd.run: [name: {command}]}}"
+        );
+        let site = Site::new("echo port=1 > f; chmod 600 f; echo classified > key", &sls);
+        site.apply();
+
+        let results = site.call(UNDO, "last", &json!({"test": true}));
+
+        assert!(results.contains(expected) && !results.contains("classified"), "{results}");
+    }
+}
+
+#[test]
 fn a_moved_directory_without_a_copy_is_not_overwritten_with_the_former_one() {
     let prepare = "mkdir d e; echo new > d/f; echo old > e/f; cd d; seq 10001 | xargs touch";
     let sls = "one:\n  file.rename: [name: {tmp}/e, source: {tmp}/d, force: true]\n";
