@@ -203,7 +203,10 @@ pub fn error_reply(code: &str, message: &str) -> Reply {
     Reply::Json(status, json!({"error": {"code": code, "message": message, "remedy": ""}}))
 }
 
-/// Returns the response to `GET /v1/config` of a cluster with the default settings.
+/// Returns the response to `GET /v1/config` of a cluster with the default settings. Its masters are
+/// of a later version, which has one more setting.
 pub fn settings_reply() -> Reply {
-    ok_reply(json!(saltern_model::settings::Settings::default()))
+    let mut settings = json!(saltern_model::settings::Settings::default());
+    settings["a_later_setting"] = json!(true);
+    ok_reply(settings)
 }

@@ -81,7 +81,8 @@ pub type ConfiguredSettings = BTreeMap<String, saltern_wire::Value>;
 /// The cluster-wide settings, which are replicated to every master. Change one with
 /// `saltern config set NAME VALUE`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
+// Unknown fields are skipped, because clients decode the settings of later masters.
+#[serde(default)]
 pub struct Settings {
     /// How long the cluster keeps a job and its returns after the job has ended, in seconds.
     ///
