@@ -69,7 +69,7 @@ pub(super) fn apply(
     cancel_jobs(tx)?;
     super::automation::stop_all(tx)?;
     super::freeze::freeze_cluster(tx);
-    delete_join_tokens(tx)?;
+    masters::delete_all_join_tokens(tx)?;
     super::enrolment::delete_all_enrolments(tx)?;
     if cluster != ca.cluster {
         // The backup may be older than a token's revocation, so the operator must issue new API
@@ -113,8 +113,8 @@ pub(super) fn apply(
     Ok(())
 }
 
-/// Returns the id for the master of a restored cluster. No master of the former cluster has this
-/// id. `next_master` is the next unassigned id according to the backup.
+/// Returns the id for the master of a restored cluster. It is far above `next_master`, the next
+/// unassigned id according to the backup, because masters may have joined since.
 pub(crate) fn fresh_id(next_master: u64) -> MasterId {
     MasterId(next_master.saturating_add(IDS_SKIPPED))
 }
@@ -137,13 +137,5 @@ fn cancel_jobs(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
         job::close_if_done(tx, jid)?;
     }
 
-    Ok(())
-}
-
-/// Deletes all join tokens.
-fn delete_join_tokens(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
-    for (hash, expires) in master::all_tokens(&UsableRows::new(&tx.overlay))? {
-        masters::delete_join_token(tx, expires, &hash);
-    }
     Ok(())
 }
