@@ -26,7 +26,7 @@ const NO_ROLLBACK_TAG: &str = "state_|-rollback_|-No changes_|-rollback";
 pub(super) struct SincePlan {
     /// The job that has applied the plan there, and whether it has succeeded.
     pub applied_by: Option<(JobId, bool)>,
-    /// Whether a run at other revisions has changed the host after that job.
+    /// Whether a run at other or unknown revisions has changed the host after that job.
     pub is_replaced: bool,
     /// An environment whose planned revision the cluster no longer has, as `TREE/NAME`.
     pub lost_environment: Option<String>,
@@ -77,7 +77,7 @@ pub(crate) fn answer(
     let record = tables.last_good(minion.ordinal).map_err(unreadable)?;
     let applied_by = earlier_application(context, minion, id)?;
     let is_replaced = match applied_by {
-        Some((jid, _)) => is_replaced(context, minion, jid, &planned)?,
+        Some((jid, _)) => is_replaced(context, minion, jid, Some(&planned), &[])?,
         None => false,
     };
     let since = SincePlan {
@@ -101,8 +101,8 @@ pub(super) fn decide(id: PlanId, mut planned: Outcome, since: SincePlan) -> Opti
     match since.applied_by {
         Some((jid, true)) if since.is_replaced => {
             return refuse(format!(
-                "job {jid} has applied this plan on this minion, but other revisions have been \
-                 applied since"
+                "job {jid} has applied this plan on this minion, but other revisions may have \
+                 been applied since"
             ));
         }
         Some((jid, true)) => return Some(outcome(already_applied(id, jid), true)),
@@ -139,8 +139,8 @@ fn answer_rollback(
     rollout: &Rollout,
 ) -> Result<Option<Outcome>, CallError> {
     let id = rollout.spec.request.plan;
-    let was_refused = rollout.refused.contains(minion.ordinal.0)
-        && earlier_application(context, minion, id)?.is_none();
+    let was_refused =
+        rollout.refused.contains(minion.ordinal.0) && !has_plan(context, minion, rollout)?;
 
     let plan = StockPlan::read(context, minion, id)?;
     let planned = plan.as_ref().map(|plan| &plan.outcome);
@@ -149,6 +149,18 @@ fn answer_rollback(
         goes_backwards(&record, &job.invocation(), revisions, planned)
     });
     Ok(decide_rollback(planned, was_refused, has_later_fix))
+}
+
+/// Returns whether the plan of `rollout` has run on `minion`, and only the rollout itself may have
+/// replaced it since.
+fn has_plan(context: &Context, minion: &Minion, rollout: &Rollout) -> Result<bool, CallError> {
+    let id = rollout.spec.request.plan;
+    let Some((jid, _)) = earlier_application(context, minion, id)? else { return Ok(false) };
+
+    let plan = context.tables().decoded_job(&id.jid).map_err(unreadable)?;
+    let planned = plan.and_then(|plan| plan.revisions);
+    let own_jobs = Vec::from_iter(rollout.jobs.iter().map(|job| job.jid));
+    Ok(!is_replaced(context, minion, jid, planned.as_ref(), &own_jobs)?)
 }
 
 /// Decides whether a stock minion takes a step of a rollback. Returns `None` if so, and otherwise
@@ -162,7 +174,7 @@ pub(super) fn decide_rollback(
     has_later_fix: bool,
 ) -> Option<Outcome> {
     if was_refused {
-        return Some(refusal("the plan has not run on this stock minion, so it is left as it is"));
+        return Some(refusal("this stock minion has refused the plan, so it is left as it is"));
     }
     if planned.is_some_and(|planned| !has_changes(planned)) {
         let entry = json!({
@@ -206,26 +218,35 @@ fn earlier_application(
     Ok(None)
 }
 
-/// Returns whether a run at other revisions than the `planned` ones has changed `minion` after the
-/// job `jid`. The last good runs cannot tell, because many runs are not recorded there.
+/// Returns whether a run that may have had other revisions than the `planned` ones has changed
+/// `minion` after the job `jid`. The `ignored` jobs do not count. The last good runs cannot tell,
+/// because many runs are not recorded there.
 fn is_replaced(
     context: &Context,
     minion: &Minion,
     jid: JobId,
-    planned: &Revisions,
+    planned: Option<&Revisions>,
+    ignored: &[JobId],
 ) -> Result<bool, CallError> {
     let tables = context.tables();
     let runs = tables.state_runs(minion.ordinal).map_err(unreadable)?;
     let later = runs.iter().rev().take_while(|run| run.jid != jid);
-    for run in later.filter(|run| run.changed > 0 || run.failed > 0) {
-        // The minion's own runs name no revisions, and get the current ones.
+    let changing = later.filter(|run| run.changed > 0 || run.failed > 0);
+    for run in changing.filter(|run| !ignored.contains(&run.jid)) {
         let job = tables.decoded_job(&run.jid).map_err(unreadable)?;
-        let used = job.and_then(|job| job.revisions).unwrap_or_else(|| tables.revisions());
-        if used.files != planned.files || used.pillar != planned.pillar {
+        let used = job.and_then(|job| job.revisions);
+        if may_differ(used.as_ref(), planned) {
             return Ok(true);
         }
     }
     Ok(false)
+}
+
+/// Returns whether a run may have `used` other revisions than the `planned` ones. The minion's own
+/// runs name none. They get those that are current at their time, which are no longer known.
+pub(super) fn may_differ(used: Option<&Revisions>, planned: Option<&Revisions>) -> bool {
+    let both = used.zip(planned);
+    both.is_none_or(|(used, planned)| used.files != planned.files || used.pillar != planned.pillar)
 }
 
 /// Returns an environment, as `TREE/NAME`, that is among the `planned` revisions but no longer

@@ -1,9 +1,10 @@
 //! Tests of the decisions about the plans of stock minions. Those of the calls are in `translate`.
 
 use super::StockPlan;
-use super::admission::{SincePlan, decide, decide_rollback};
+use super::admission::{SincePlan, decide, decide_rollback, may_differ};
 use super::results::*;
 use crate::outcomes::outcome;
+use saltern_wire::fetch::Revisions;
 use saltern_wire::health_check::{HEALTH_TAG, UNCHECKED_KEY};
 use saltern_wire::job::Outcome;
 use saltern_wire::plan::{FAULTY_KEY, PlanId, RUN_WARNINGS_KEY};
@@ -86,6 +87,14 @@ fn a_plan_is_applied_once_and_only_at_its_revisions() {
         let answer = decide(plan_id(), run(None, true), since).unwrap();
         assert!(was_not_attempted(&answer) && answer.success == success, "{answer:?}");
     }
+}
+
+#[test]
+fn a_run_that_names_no_revisions_may_have_replaced_the_plan() {
+    let planned = Revisions::default();
+
+    assert!(may_differ(None, Some(&planned)));
+    assert!(!may_differ(Some(&planned), Some(&planned)));
 }
 
 #[test]
