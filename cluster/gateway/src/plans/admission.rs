@@ -8,15 +8,17 @@ use crate::context::{Context, Minion, unreadable};
 use crate::last_good::goes_backwards;
 use crate::outcomes::{outcome, refusal};
 use saltern_model::rollout::Rollout;
+use saltern_model::rollout::view::JobPurpose;
 use saltern_wire::JobId;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::TreeKind;
 use saltern_wire::health_check::HEALTH_KEYWORD;
 use saltern_wire::job::{Job, Outcome};
-use saltern_wire::plan::{APPLY_PLAN, NOT_IN_PLAN, PlanId, already_applied};
+use saltern_wire::plan::{APPLY_PLAN, NOT_IN_PLAN, PlanId, already_applied, name_set};
 use saltern_wire::session::CallError;
 use saltern_wire::state_run::{StateStatus, outline};
 use serde_json::json;
+use std::collections::BTreeSet;
 
 /// The tag of the result that stands for a step of a rollback that is not needed.
 const NO_ROLLBACK_TAG: &str = "state_|-rollback_|-No changes_|-rollback";
@@ -148,7 +150,12 @@ fn answer_rollback(
     let has_later_fix = planned.zip(job.revisions.as_ref()).is_some_and(|(planned, revisions)| {
         goes_backwards(&record, &job.invocation(), revisions, planned)
     });
-    Ok(decide_rollback(planned, was_refused, has_later_fix))
+
+    // A step either repeats the plan's call, or lists its own SLS.
+    let plan_call = rollout.spec.call(JobPurpose::Rollback);
+    let mods = job.keywords.get("mods");
+    let listed = mods.filter(|_| mods != plan_call.keywords.get("mods")).map(name_set);
+    Ok(decide_rollback(planned, listed.as_ref(), was_refused, has_later_fix))
 }
 
 /// Returns whether the plan of `rollout` has run on `minion`, and only the rollout itself may have
@@ -165,27 +172,45 @@ fn has_plan(context: &Context, minion: &Minion, rollout: &Rollout) -> Result<boo
 
 /// Decides whether a stock minion takes a step of a rollback. Returns `None` if so, and otherwise
 /// the outcome to record instead of a run. `planned` is the minion's dry run, if it has made one.
+/// `listed` has the SLS of the step, unless it repeats the plan's call.
 ///
 /// The last recorded run may be much older than what the host has. So a host is left alone if the
 /// plan `was_refused` there, or had nothing to change.
 pub(super) fn decide_rollback(
     planned: Option<&Outcome>,
+    listed: Option<&BTreeSet<String>>,
     was_refused: bool,
     has_later_fix: bool,
 ) -> Option<Outcome> {
     if was_refused {
         return Some(refusal("this stock minion has refused the plan, so it is left as it is"));
     }
-    if planned.is_some_and(|planned| !has_changes(planned)) {
-        let entry = json!({
-            "name": "No changes",
-            "changes": {},
-            "result": true,
-            "comment": "Not run, because the plan had no changes for this stock minion",
-            "__id__": "rollback",
-            "__run_num__": 0,
+    if let Some(planned) = planned.filter(|planned| !has_changes(planned)) {
+        // The answer to the plan has recorded its revision as good. With the same results, this
+        // answer records that of the step instead.
+        let is_recorded = planned.success && !has_later_fix;
+        let mut results =
+            planned.value.as_object().filter(|_| is_recorded).cloned().unwrap_or_default();
+        results.retain(|_, entry| {
+            let sls = entry["__sls__"].as_str();
+            sls.is_some_and(|sls| listed.is_none_or(|listed| listed.contains(sls)))
         });
-        let mut answer = outcome(json!({ NO_ROLLBACK_TAG: entry }), true);
+        if results.is_empty() {
+            let entry = json!({
+                "name": "No changes",
+                "changes": {},
+                "result": true,
+                "__id__": "rollback",
+                "__run_num__": 0,
+            });
+            results.insert(NO_ROLLBACK_TAG.into(), entry);
+        }
+
+        let mut answer = outcome(results.into(), true);
+        for (_, entry) in results_mut(&mut answer.value) {
+            entry["comment"] =
+                "Not run, because the plan had no changes for this stock minion".into();
+        }
         add_health(&mut answer, &[]);
         return Some(answer);
     }

@@ -10,6 +10,7 @@ use saltern_wire::job::Outcome;
 use saltern_wire::plan::{FAULTY_KEY, PlanId, RUN_WARNINGS_KEY};
 use saltern_wire::state_run::{StateStatus, outline, was_not_attempted};
 use serde_json::json;
+use std::collections::BTreeSet;
 
 const MOTD: &str = "file_|-motd_|-/etc/motd_|-managed";
 
@@ -108,8 +109,27 @@ fn a_rollback_is_sent_only_to_a_host_that_the_plan_has_changed_last() {
         (Some(&changing), false, true, Some(false)),
         (Some(&quiet), false, false, Some(true)),
     ] {
-        let answer = decide_rollback(planned, was_refused, has_later_fix);
+        let answer = decide_rollback(planned, None, was_refused, has_later_fix);
         assert_eq!(answer.map(|answer| answer.success), success);
+    }
+}
+
+#[test]
+fn a_rollback_that_is_not_needed_names_the_sls_of_its_step() {
+    let mut quiet = run(Some(true), false);
+    quiet.value[MOTD]["__sls__"] = "app".into();
+
+    for (listed, has_later_fix, is_named) in [
+        (None, false, true),
+        (Some("app"), false, true),
+        (Some("db"), false, false),
+        (None, true, false),
+    ] {
+        let listed = listed.map(|name| BTreeSet::from([name.to_owned()]));
+        let answer = decide_rollback(Some(&quiet), listed.as_ref(), false, has_later_fix).unwrap();
+
+        assert!(answer.success, "{answer:?}");
+        assert_eq!(answer.value[MOTD]["__sls__"] == "app", is_named, "{answer:?}");
     }
 }
 
