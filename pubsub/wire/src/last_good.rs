@@ -349,8 +349,8 @@ impl LastGood {
         self.shrink();
     }
 
-    /// Takes the `undone` run out of the record, as if it had failed. `former` is the record as
-    /// [`Self::begin`] has left it for that run.
+    /// Takes the `undone` run out of the record, as if it had failed. `former` is the record from
+    /// before that run, or as [`Self::begin`] has left it if some of its changes stay.
     ///
     /// Later runs at other revisions stay. Those of their SLS that the undo has `changed` become
     /// unknown, unless they are back at their former revisions.
@@ -394,6 +394,33 @@ impl LastGood {
             !self.has_good_run(environment, name) && !self.unknown.iter().any(is_same)
         });
         self.add_unknown(listed);
+        self.shrink();
+    }
+
+    /// Does the work of [`Self::withdraw`] if no later run has changed the host. Later runs of the
+    /// `undone` SLS have then only confirmed what is now undone, so only those of other SLS stay.
+    pub fn withdraw_last_change(&mut self, undone: &GoodRun, former: &Self) {
+        let mut later = std::mem::replace(self, former.clone());
+        later.supersede(undone, |_, _| true);
+        for run in later.runs {
+            // The rest of a highstate must not replace the former one.
+            let plain = GoodRun { is_highstate: false, saltenv: None, ..run.clone() };
+            let is_rest = run.superseded.iter().any(|(environment, names)| {
+                names.iter().any(|name| undone.has_sls(environment, name))
+            });
+            if !former.contains(&plain) {
+                self.merge(if is_rest { plain } else { run });
+            }
+        }
+
+        let mut unknown = Vec::from_iter(later.unknown);
+        unknown.retain(|UnknownSls { environment, name, .. }| {
+            let is_same = |sls: &UnknownSls| sls.environment == *environment && sls.name == *name;
+            !undone.has_sls(environment, name)
+                && !self.has_good_run(environment, name)
+                && !self.unknown.iter().any(is_same)
+        });
+        self.add_unknown(unknown);
         self.shrink();
     }
 
@@ -770,6 +797,25 @@ mod tests {
             record.check().unwrap();
             assert_eq!(record.runs, left, "{later:?}");
             assert_eq!(unknown(&record).join(","), left_unknown, "{later:?}");
+        }
+    }
+
+    #[test]
+    fn the_undo_of_the_last_change_keeps_the_later_runs_of_other_sls() {
+        let good = highstate("app,db", 1, 1);
+        let bad = run("app", 2, 1);
+
+        for (later, left) in [
+            (run("app", 3, 1), vec![good.clone()]),
+            (run("motd", 3, 1), vec![good.clone(), run("motd", 3, 1)]),
+            (highstate("app,db", 3, 1), vec![highstate("app/db", 1, 1), run("db/app", 3, 1)]),
+        ] {
+            let mut record = merged([good.clone(), bad.clone(), later.clone()]);
+
+            record.withdraw_last_change(&bad, &merged([good.clone()]));
+
+            record.check().unwrap();
+            assert_eq!(record.runs, left, "{later:?}");
         }
     }
 

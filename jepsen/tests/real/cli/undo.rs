@@ -243,6 +243,20 @@ async fn an_undo_restores_the_last_good_run() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_undo_of_an_older_revision_restores_the_last_good_run() -> anyhow::Result<()> {
+    let shop = Shop::start().await?;
+    let shell = &shop.shell;
+    let old = shell.run("saltern files log | awk 'NR == 2 { print $1 }'")?;
+    shop.push("two", "")?;
+    shop.apply()?;
+    shell.run(&format!("saltern apply '*' shop --at {old} --yes"))?;
+
+    shell.run("saltern undo last --confirm-within none --yes")?;
+
+    shell.retry("saltern minion revisions --lacking").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_current_revision_runs_again_after_the_undo_of_a_staged_one() -> anyhow::Result<()> {
     let shop = Shop::start().await?;
     let shell = &shop.shell;

@@ -52,8 +52,8 @@ impl Applying<'_> {
     /// Notes that the run is about to apply `low`, and marks the SLS that are new or that it takes
     /// back as unknown. Must be called before the first state, since the run may be killed.
     ///
-    /// The undo journal gets the resulting record, and the changes that the run has made to the
-    /// `sls_uses`.
+    /// The undo journal gets the record from before and after that, and the changes that the run
+    /// has made to the `sls_uses`.
     pub(super) fn begin_cluster_run(&mut self, low: &Low, sls_uses: SlsUseChanges) {
         self.cluster_run = self.describe_cluster_run(low);
         let Some(ClusterRun { founding_cluster, run, used_pillar, is_rollback, .. }) =
@@ -63,11 +63,13 @@ impl Applying<'_> {
         };
 
         self.engine.update_last_good(*founding_cluster, |record| {
+            let before = record.clone();
             record.begin(run, used_pillar, *is_rollback);
             if let Some(recording) = self.engine.recording() {
                 recording.keep_former(FormerRevisions {
                     founding_cluster: *founding_cluster,
                     run: run.clone(),
+                    last_good_before: before,
                     last_good: record.clone(),
                     sls_uses,
                 });

@@ -20,6 +20,8 @@ pub(in crate::run) struct FormerRevisions {
     pub founding_cluster: ClusterId,
     /// The run itself, as it is recorded if it succeeds.
     pub run: GoodRun,
+    /// The last good runs before the run has marked any SLS as unknown.
+    pub last_good_before: LastGood,
     /// The last good runs as they stay if the run fails.
     pub last_good: LastGood,
     pub sls_uses: SlsUseChanges,

@@ -120,19 +120,27 @@ impl Engine {
         Ok(undo.perform(&self.host, step, by))
     }
 
-    /// Takes the run that the job `by` has reversed with `undo` out of the last good runs.
-    fn withdraw_good_run(&self, undo: &OperatorUndo, by: JobId) {
+    /// Takes the run that the job `by` has reversed with `undo` out of the last good runs. Only
+    /// if the undo `is_complete` do the SLS that the run has taken back get their good runs again.
+    fn withdraw_good_run(&self, undo: &OperatorUndo, by: JobId, is_complete: bool) {
         let Some(founding_cluster) = self.founding_cluster() else { return };
         let former = FormerRevisions::load(&self.data_dir, undo.jid)
             .filter(|former| former.founding_cluster == founding_cluster);
         let changed = undo.journal.changed_sls();
         let is_last_change = later_runs(&self.data_dir, undo.jid).iter().all(|(jid, _)| *jid == by);
 
-        self.update_last_good(founding_cluster, |record| match former {
-            // Later runs without changes have only confirmed what is now undone.
-            Some(former) if is_last_change => *record = former.last_good,
-            Some(former) => record.withdraw(&former.run, &former.last_good, &changed),
-            None => record.forget(&changed),
+        self.update_last_good(founding_cluster, |record| {
+            let Some(former) = &former else {
+                record.forget(&changed);
+                return;
+            };
+
+            let earlier = if is_complete { &former.last_good_before } else { &former.last_good };
+            if is_last_change {
+                record.withdraw_last_change(&former.run, earlier);
+            } else {
+                record.withdraw(&former.run, earlier, &changed);
+            }
         });
     }
 }
@@ -157,7 +165,8 @@ impl Applying<'_> {
         let staying = BTreeSet::from_iter(staying.map(|(_, step)| step.state));
 
         undo.note(Record::Undone { by: recording.jid });
-        engine.withdraw_good_run(&undo, recording.jid);
+        let is_complete = staying.is_empty() && !recording.may_be_undone();
+        engine.withdraw_good_run(&undo, recording.jid, is_complete);
 
         // If the host may still reverse this undo, the other records wait for the verdict.
         let undone = UndoneRun { jid: undo.jid, staying };
