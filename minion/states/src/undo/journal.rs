@@ -17,6 +17,9 @@ use std::path::{Path, PathBuf};
 /// The reason why a path stays that [`Record::Private`] names.
 pub(super) const IS_PRIVATE: &str = "a state with `undo: false` has changed it";
 
+/// The state functions that move no file. Their content comes from their source or their arguments.
+const WRITING_FUNCTIONS: [&str; 3] = ["file.managed", "file.recurse", "file.serialize"];
+
 /// The recorded changes of one run.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Journal {
@@ -59,6 +62,8 @@ pub(super) struct ChangedPath {
     pub after: Option<Snapshot>,
     /// Whether a state may have copied another file of the host to it.
     pub is_copy: bool,
+    /// Whether a state may have moved another file of the host to it.
+    pub may_be_moved: bool,
     /// Whether a program or a person has written to it during the run, after one of its states.
     pub has_foreign_content: bool,
     /// The content that its state has left there, if that state's result has a diff.
@@ -158,6 +163,7 @@ impl Journal {
             Record::Before { state, path, snapshot, backup } => {
                 self.edit_state(state, |state| state.step_count += 1);
                 let is_copy = self.copies_host_files(state);
+                let may_be_moved = self.may_move_files(state);
                 let new = ChangedPath {
                     position,
                     state,
@@ -165,6 +171,7 @@ impl Journal {
                     backup,
                     after: None,
                     is_copy,
+                    may_be_moved,
                     has_foreign_content: false,
                     shown_content: None,
                 };
@@ -177,13 +184,16 @@ impl Journal {
                     known.backup = new.backup;
                 }
                 known.is_copy |= is_copy;
+                known.may_be_moved |= may_be_moved;
                 known.after = None;
             }
             Record::Again { state, path } => {
                 self.edit_state(state, |state| state.step_count += 1);
                 let is_copy = self.copies_host_files(state);
+                let may_be_moved = self.may_move_files(state);
                 let Some(known) = self.paths.get_mut(&path) else { return };
                 known.is_copy |= is_copy;
+                known.may_be_moved |= may_be_moved;
                 known.after = None;
 
                 // The reverse diff would show what this state has hidden.
@@ -240,6 +250,11 @@ impl Journal {
 
     fn copies_host_files(&self, state: usize) -> bool {
         self.states.get(state).is_some_and(|state| state.info.copies_host_files)
+    }
+
+    fn may_move_files(&self, state: usize) -> bool {
+        let state = self.states.get(state);
+        state.is_none_or(|state| !WRITING_FUNCTIONS.contains(&state.info.function.as_str()))
     }
 
     fn edit_state(&mut self, state: usize, edit: impl FnOnce(&mut ChangedState)) {

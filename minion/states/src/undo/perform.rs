@@ -6,12 +6,12 @@
 //! own journal has the copy.
 //!
 //! Those copies expire. If the content may exist nowhere else, either kind of undo copies it to
-//! [`KEPT_DIR`] and names that copy. It does not refuse the step, which may be the one that brings
-//! the host back.
+//! [`KEPT_DIR`], where it stays much longer, and names that copy. It does not refuse the step,
+//! which may be the one that brings the host back.
 
 use super::journal::{ChangedPath, Journal, RecordedCall};
 use super::log::{Backup, Record};
-use super::retention::size_of_tree;
+use super::retention::{KEPT_DAYS, KEPT_DIR, size_of_tree};
 use super::snapshot::{COPY_BYTES_MAX, Kind, Snapshot};
 use super::steps::{Action, Step};
 use super::writer::{TOO_LARGE, Writer, has_secret};
@@ -32,10 +32,6 @@ use std::time::Duration;
 
 /// The directory, in that of a run, for the files that its automatic undo has replaced.
 const REPLACED_DIR: &str = "replaced";
-
-/// The directory, beside those of the runs, for content that may have no other copy. Only an
-/// operator deletes from it.
-const KEPT_DIR: &str = "kept";
 
 /// The time after which an automatic undo gives up on one call. A command that waits for the lost
 /// network must not keep the next step from bringing it back. systemd waits 90 s for a service.
@@ -124,8 +120,9 @@ impl<'a> AutomaticUndo<'a> {
     pub(super) fn restore(&mut self, journal: &Journal, path: &Path) -> StepOutcome {
         let known = &journal.paths[path];
         let summary = summary_of_path(known, path);
-        let with_copy =
-            |copy: &Path| format!("{summary} (its last content is in {})", copy.display());
+        let with_copy = |copy: &Path| {
+            format!("{summary} (its last content is in {} for {KEPT_DAYS} days)", copy.display())
+        };
         let Some(current) = pending_change(self.host, known, path)? else {
             // The step may have been made before a crash.
             let copy = path_of_copy(&self.kept_dir, path);
@@ -140,7 +137,7 @@ impl<'a> AutomaticUndo<'a> {
 
             // A secret that the run has written from its pillar is still on the masters.
             let bytes = self.host.read(path).map_err(reason_of)?.unwrap_or_default();
-            if may_be_last_copy(known, &current, self.loses_content) {
+            if may_be_last_copy(journal, known, &current, self.loses_content) {
                 outcome = with_copy(&save_copy(&self.kept_dir, path, &bytes).map_err(not_copied)?);
                 self.copied_bytes += content.bytes;
             } else if !has_secret(&self.secrets, &bytes) {
@@ -266,7 +263,7 @@ impl OperatorUndo {
         let changes = self.changes_of(host, path, &current)?;
         let known = &self.journal.paths[path];
 
-        if may_be_last_copy(known, &current, self.loses_content) {
+        if may_be_last_copy(&self.journal, known, &current, self.loses_content) {
             let copy = if test {
                 path_of_copy(&self.kept_dir, path)
             } else {
@@ -274,8 +271,8 @@ impl OperatorUndo {
                 save_copy(&self.kept_dir, path, &bytes).map_err(not_copied)?
             };
             warnings.push(format!(
-                "The content of {} may exist nowhere else, so the undo keeps it in {}; delete that \
-                 copy if you do not need it",
+                "The content of {} may exist nowhere else, so the undo keeps it in {} for \
+                 {KEPT_DAYS} days; delete that copy if you do not need it",
                 path.display(),
                 copy.display()
             ));
@@ -440,7 +437,7 @@ pub(super) fn pending_change(
 }
 
 /// Returns whether the run of `journal` has taken content from a path, and its `steps` do not put
-/// it back there. Any file that the run has written may then be the last copy of that content.
+/// it back there. A file that the run has moved may then be the last copy of that content.
 fn loses_content(journal: &Journal, steps: &[Step], is_refused: impl Fn(&Path) -> bool) -> bool {
     let has_moved_foreign_content = journal.paths.values().any(|known| {
         known.has_foreign_content && known.after.as_ref().and_then(Snapshot::content).is_none()
@@ -460,12 +457,22 @@ fn loses_content(journal: &Journal, steps: &[Step], is_refused: impl Fn(&Path) -
 
 /// Returns whether restoring `known`, which is now `current`, replaces content that may exist
 /// nowhere else. `is_lossy` is the result of [`loses_content`].
-fn may_be_last_copy(known: &ChangedPath, current: &Snapshot, is_lossy: bool) -> bool {
+fn may_be_last_copy(
+    journal: &Journal,
+    known: &ChangedPath,
+    current: &Snapshot,
+    is_lossy: bool,
+) -> bool {
     let is_replaced = current.kind != known.before.kind
         && current.content().is_some_and(|content| content.bytes > 0);
     let is_from_states = !known.has_foreign_content
         && known.after.as_ref().is_some_and(|after| after.kind == current.kind);
-    is_replaced && (is_lossy || known.is_copy || !is_from_states)
+
+    // A state that moves nothing can still leave a backup of a file.
+    let is_backup =
+        || journal.paths.values().any(|other| other.before.content() == current.content());
+    is_replaced
+        && (known.is_copy || !is_from_states || (is_lossy && (known.may_be_moved || is_backup())))
 }
 
 /// Copies the former content of `path` to `dir`, after its restore has failed for `reason`. An
@@ -475,7 +482,9 @@ fn keep_former_content(dir: &Path, journal: &Journal, path: &Path, reason: Strin
     let known = &journal.paths[path];
     let content = known.before.content().and_then(|_| former_content(journal, known).ok());
     match content.and_then(|content| save_copy(dir, path, &content).ok()) {
-        Some(copy) => format!("{reason} (its former content is in {})", copy.display()),
+        Some(copy) => {
+            format!("{reason} (its former content is in {} for {KEPT_DAYS} days)", copy.display())
+        }
         None => reason,
     }
 }

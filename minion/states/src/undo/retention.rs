@@ -1,8 +1,8 @@
 //! Deletes the journals of old runs, and closes those of runs that were killed.
 
 use super::journal::Journal;
-use super::unconfirmed_run;
 use super::writer::Writer;
+use super::{DIR, unconfirmed_run};
 use crate::secrets::KnownSecrets;
 use saltern_modules::dir::is_job_unfinished;
 use std::io::ErrorKind;
@@ -18,6 +18,13 @@ const AGE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The size of all journals together, in bytes.
 const BYTES_MAX: u64 = 256 << 20;
 
+/// The directory, beside those of the runs, for content that may have no other copy.
+pub(super) const KEPT_DIR: &str = "kept";
+
+/// The number of days for which a copy stays in [`KEPT_DIR`]. The loss of a file may be noticed
+/// late, but the copies can hold secrets, and must not fill the disk.
+pub(super) const KEPT_DAYS: u64 = 90;
+
 /// The time for which a journal without records counts as one that is just being created.
 const CREATION_TIME_MAX: Duration = Duration::from_secs(3600);
 
@@ -25,8 +32,9 @@ const CREATION_TIME_MAX: Duration = Duration::from_secs(3600);
 /// clock, in Unix microseconds. The journal of a run that has not ended stays. Errors are logged.
 pub fn prune(data_dir: &Path, now_micros: u64) {
     let now = Duration::from_micros(now_micros);
-    let mut bytes = 0;
+    prune_kept_copies(data_dir, now);
 
+    let mut bytes = 0;
     for (count, (jid, journal)) in Journal::load_all(data_dir).into_iter().enumerate() {
         bytes += size_of_tree(&journal.dir);
         let age = now.saturating_sub(Duration::from_micros(journal.run.started_micros));
@@ -48,6 +56,23 @@ pub fn prune(data_dir: &Path, now_micros: u64) {
         if let Err(error) = result {
             tracing::warn!(%jid, %error, "cannot tidy up the undo journal of a run; check that the \
                                           data directory is writable");
+        }
+    }
+}
+
+/// Deletes the copies in [`KEPT_DIR`] that have expired at `now`, a time since the Unix epoch.
+fn prune_kept_copies(data_dir: &Path, now: Duration) {
+    // Another undo can add copies to the directory of a run for as long as its journal exists.
+    let age_max = AGE_MAX + Duration::from_secs(KEPT_DAYS * 24 * 3600);
+
+    let entries = std::fs::read_dir(data_dir.join(DIR).join(KEPT_DIR));
+    for entry in entries.into_iter().flatten().flatten() {
+        let modified = entry.metadata().and_then(|metadata| metadata.modified());
+        if modified.is_ok_and(|modified| modified + age_max < UNIX_EPOCH + now)
+            && let Err(error) = std::fs::remove_dir_all(entry.path())
+        {
+            tracing::warn!(%error, "cannot delete the expired copies of an undo; check that the \
+                                    data directory is writable");
         }
     }
 }

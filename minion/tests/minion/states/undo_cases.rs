@@ -162,9 +162,15 @@ impl Site {
         self.call(UNDO, "last", &Value::Null)
     }
 
-    /// Fails unless `results` name a copy of `file` that has `line`, and that does not expire.
+    /// Applies the limits of the undo journal as if `days` had passed.
+    fn prune_after(&self, days: u64) {
+        let micros = SystemClock::new().wall_unix_micros() + days * 24 * 3600 * 1_000_000;
+        saltern_states::undo::prune(&self.dir.path().join("data"), micros);
+    }
+
+    /// Fails unless `results` name a copy of `file` that has `line`, and that outlasts the journal.
     fn assert_kept(&self, results: &str, file: &str, line: &str) {
-        saltern_states::undo::prune(&self.dir.path().join("data"), u64::MAX);
+        self.prune_after(90);
 
         let search = format!("grep -qx '{line}' data/undo/kept/*$(pwd -P)/{file}");
         assert!(self.succeeds(&search) && results.contains("/data/undo/kept/"), "{results}");
@@ -300,6 +306,30 @@ fn a_copy_is_kept_if_a_command_has_removed_its_original() {
     site.apply();
 
     site.assert_kept(&site.undo(), "g", "precious");
+}
+
+#[test]
+fn a_kept_copy_expires() {
+    let site = Site::new("echo precious > f", "copy: {file.copy: [name: @/g, source: @/f]}");
+    site.apply();
+    site.assert_kept(&site.undo(), "g", "precious");
+
+    site.prune_after(98);
+
+    assert!(site.succeeds("rmdir data/undo/kept"));
+}
+
+#[test]
+fn content_from_the_states_is_not_kept_because_another_path_stays() {
+    let sls = "one: {file.managed: [name: @/f, contents: new]}\n\
+               two: {file.managed: [name: @/g, contents: other]}";
+    let site = Site::new("echo old > f", sls);
+    site.apply();
+    assert!(site.succeeds("echo edited > f"));
+
+    let results = site.undo();
+
+    assert!(site.succeeds("test ! -e g; test ! -e data/undo/kept"), "{results}");
 }
 
 #[test]
