@@ -92,7 +92,6 @@ pub(crate) struct RunInfo {
     /// The key under which the record of applied states notes that the run's plan is done.
     pub plan_key: Option<u64>,
     /// The place of the run in the order of the host's journals. The wall clock can go back.
-    #[serde(default)]
     pub sequence: u64,
 }
 
@@ -113,7 +112,6 @@ pub(crate) struct StateInfo {
     /// Whether the state asks that its changes are not shown.
     pub is_hidden: bool,
     /// Whether the state may write content that it has taken from another file of the host.
-    #[serde(default)]
     pub copies_host_files: bool,
 }
 
