@@ -63,6 +63,7 @@ fn a_limited_caller_cannot_change_a_grain_that_configures_the_minion() {
         "grains.setval key=docker.url val=tmp/socket",
         "grains.set test True",
         "grains.append state_runs_disabled highstate",
+        "grains.remove state_runs_disabled highstate",
         "grains.delkey minion_blackout",
         "grains.delval os_family",
     ] {

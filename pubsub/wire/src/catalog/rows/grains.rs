@@ -49,7 +49,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "grains.remove",
-        parameters: parameters!("key @text, val: any @data, delimiter=':' @text"),
+        parameters: parameters!("key @grain_name, val: any @data, delimiter=':'"),
         runner: Runner::Agent,
         flags: &[],
     },
