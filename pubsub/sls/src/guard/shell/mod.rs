@@ -30,6 +30,8 @@ pub(super) struct Char<'a> {
     source: Option<&'a Source>,
     /// Whether the character stands for the unknown result of an expansion.
     is_expansion: bool,
+    /// Whether that result can be any number of words, as with `$a` and `"$@"`.
+    may_split: bool,
 }
 
 /// A word of a command, without its quotes.
@@ -91,7 +93,9 @@ struct Scanner<'a> {
 
 /// Returns the characters of `text`, with none of them marked as foreign.
 pub(super) fn own_chars<'a>(text: &str) -> Word<'a> {
-    text.chars().map(|value| Char { value, source: None, is_expansion: false }).collect()
+    text.chars()
+        .map(|value| Char { value, source: None, is_expansion: false, may_split: false })
+        .collect()
 }
 
 /// Returns the characters of `marked`, each with its source if it is foreign.
@@ -101,7 +105,12 @@ pub(super) fn chars_of(marked: &MarkedText) -> Word<'_> {
     for (offset, value) in marked.text.char_indices() {
         parts.next_if(|part| part.range.end <= offset);
         let part = parts.peek().filter(|part| part.range.start <= offset);
-        chars.push(Char { value, source: part.map(|part| &part.source), is_expansion: false });
+        chars.push(Char {
+            value,
+            source: part.map(|part| &part.source),
+            is_expansion: false,
+            may_split: false,
+        });
     }
     chars
 }
@@ -311,7 +320,8 @@ impl<'a> Scanner<'a> {
     /// Scans what follows a `$` or a backquote.
     fn scan_expansion(&mut self, sign: Char<'a>) -> Checked {
         forbid(&[sign], Harm::Expansion)?;
-        self.push(Char { is_expansion: true, ..sign });
+        let may_split = self.frame.quote.is_none() || names_list(&self.line[self.position..]);
+        self.push(Char { is_expansion: true, may_split, ..sign });
 
         if sign.value == '`' {
             let inner = self.take_while(|value| value != '`');
@@ -485,6 +495,15 @@ fn check_expanded_text(text: &[Char<'_>]) -> Checked {
         forbid(&after_sign[..length], Harm::Expansion)?;
     }
     Ok(())
+}
+
+/// Returns whether the text `after_sign` expands a list, as in `$@` and `${a[@]}`.
+fn names_list(after_sign: &[Char<'_>]) -> bool {
+    let mut values = after_sign.iter().map(|c| c.value);
+    match values.next() {
+        Some('{') => values.take_while(|value| !"$}".contains(*value)).any(|value| value == '@'),
+        first => first == Some('@'),
+    }
 }
 
 fn text_of(chars: &[Char<'_>]) -> String {

@@ -101,7 +101,7 @@ fn names_reading_shell(words: &[Word<'_>]) -> bool {
         let arguments = &words[position + 1..];
         match name_of(word).as_str() {
             _ if word.last().is_some_and(|last| last.source.is_some()) => false,
-            "ssh" => wrapped_command("ssh", arguments).is_some_and(<[_]>::is_empty),
+            "ssh" => may_lack_command("ssh", arguments),
             "su" => line_among(arguments).is_none(),
             name if is_shell(name) => {
                 let (letters, operands) = split_shell_options(arguments);
@@ -196,12 +196,12 @@ fn check_wrapper(name: &str, arguments: &[Word<'_>], depth: usize) -> RunsUnseen
 
     // These two join their words, and give them to a shell again.
     if ["eval", "ssh"].contains(&name) {
-        let space = Char { value: ' ', source: None, is_expansion: false };
+        let space = Char { value: ' ', source: None, is_expansion: false, may_split: false };
         return check_nested_line(&command.join(&space), depth);
     }
 
     // Without `-u`, `runuser` works like `su`.
-    let starts_shell = (command.is_empty() && SHELL_STARTERS.contains(&name))
+    let starts_shell = (SHELL_STARTERS.contains(&name) && may_lack_command(name, arguments))
         || (name == "runuser" && !has_word(arguments, &["-u"]));
     Ok(check_command(command, depth)? || starts_shell)
 }
@@ -211,6 +211,22 @@ fn wrapped_command<'w, 'a>(name: &str, arguments: &'w [Word<'a>]) -> Option<&'w 
     let (_, options, operand_count) = WRAPPERS.iter().find(|(known, ..)| *known == name)?;
     let operands = skip_options(arguments, options);
     Some(skip_options(operands.get(*operand_count..).unwrap_or_default(), options))
+}
+
+/// Returns whether `name` is one of the [`WRAPPERS`], and may get no command. In `ssh $options db`,
+/// the word that seems to be the command is the host.
+fn may_lack_command(name: &str, arguments: &[Word<'_>]) -> bool {
+    let wrapper = WRAPPERS.iter().find(|(known, ..)| *known == name);
+    let Some((_, options, operand_count)) = wrapper else { return false };
+
+    skip_options(arguments, options).iter().take(*operand_count).any(may_be_options)
+        || wrapped_command(name, arguments).is_some_and(<[_]>::is_empty)
+}
+
+/// Returns whether `word` is only an expansion that can give any number of words.
+fn may_be_options(word: &Word<'_>) -> bool {
+    word.iter().any(|c| c.may_split)
+        && (word.iter().all(|c| c.is_expansion) || ["$@", "$*"].contains(&text_of(word).as_str()))
 }
 
 /// Returns the command line after `--command`, or after a group of options such as `-lc`.
