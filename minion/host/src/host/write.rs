@@ -235,13 +235,23 @@ impl HostMut {
             return Err(cannot("write", path)("not a regular file"));
         }
 
-        let permissions = permissions.inherit_from(
+        let inherits_mode = permissions.mode.is_none();
+        let mut permissions = permissions.inherit_from(
             old.as_ref().map_or(Permissions::mode(0o666 & !self.umask()), Permissions::of),
         );
         self.change_at("write", path, |location| {
             // The kernel's files cannot be replaced, only overwritten.
             if self.is_kernel_file(location) {
                 return overwrite(location, content, Permissions::default());
+            }
+
+            // The group must not inherit the mask of an ACL that is dropped.
+            let drops_acl = old.as_ref().is_some_and(|old| {
+                is_taken_from_user(self.resolver(), old.uid(), permissions.uid.unwrap_or(old.uid()))
+            });
+            if inherits_mode && drops_acl {
+                let withheld = withheld_from_group(&open_regular(location)?);
+                permissions.mode = permissions.mode.map(|mode| mode & !withheld);
             }
 
             // Write the content to a temporary file in the same directory.
@@ -315,6 +325,10 @@ impl HostMut {
             if is_taken_from_user(self.resolver(), old_uid, permissions.uid.unwrap_or(old_uid)) {
                 // The user can add an ACL until the owner has changed.
                 Permissions { mode: None, ..permissions }.apply(&file)?;
+
+                // Without the ACL, its mask becomes the permissions of the group.
+                let mode = file.metadata()?.mode() & 0o7777 & !withheld_from_group(&file);
+                Permissions::mode(mode).apply(&file)?;
                 let _ = rustix::fs::fremovexattr(&file, ACCESS_ACL);
             }
             permissions.apply(&file)
@@ -543,6 +557,18 @@ fn copy_attributes(resolver: Resolver<'_>, old: &ResolvedPath<'_>, new: &File) {
 /// ACL on it, in order to read what the minion writes there.
 fn is_taken_from_user(resolver: Resolver<'_>, old_uid: u32, new_uid: u32) -> bool {
     old_uid != new_uid && !resolver.trusts(old_uid)
+}
+
+/// Returns the group bits of a mode that the ACL of `file` withholds from the file's group, or 0 if
+/// there is no ACL. [`suspend_acl`] describes the format.
+fn withheld_from_group(file: &File) -> u32 {
+    const GROUP: u16 = 0x04;
+
+    let mut acl = vec![0u8; XATTR_BYTES_MAX];
+    let len = rustix::fs::fgetxattr(file, ACCESS_ACL, &mut acl[..]).unwrap_or(0);
+    let mut entries = acl.get(4..len).unwrap_or_default().chunks_exact(8);
+    let group = entries.find(|entry| u16::from_le_bytes([entry[0], entry[1]]) == GROUP);
+    group.map_or(0, |entry| u32::from(!entry[2] & 0o7) << 3)
 }
 
 /// Clears the mask and the entry for others in `acl`, so that it admits only the owner until the

@@ -111,7 +111,10 @@ fn a_link_that_appears_between_check_and_apply_is_not_followed() {
 
         // After the check, replace the subdirectory with a link to `/etc`.
         host.sh("rm -r d/sub; ln -s ../etc d/sub");
-        outcome.expect("the check succeeds").apply(&host.host).expect("the change is applied");
+        let applied = outcome.expect("the check succeeds").apply(&host.host);
+
+        // A mode is set only on the kind of file that the check has seen.
+        assert_eq!(applied.is_err(), options.get("mode").is_some(), "{applied:?}");
         assert_eq!(host.sh("stat -c %a etc etc/shadow"), "755\n644");
     }
 }
@@ -253,5 +256,31 @@ fn a_managed_file_loses_the_acl_of_the_user_from_whom_it_is_taken() {
         host.assert_converges("file.managed", file.clone());
 
         assert_eq!(host.sh("ls -l f").contains('+'), keeps_acl, "{old_owner}: {file}");
+    }
+}
+
+#[test]
+fn the_group_does_not_gain_the_mask_of_a_dropped_acl() {
+    saltern_skip::unless_root();
+
+    // The ACL lets user 2 read and write, and the group only read.
+    let acl = "02000000 01000600ffffffff 0200060002000000 04000400ffffffff 10000600ffffffff \
+               20000000ffffffff";
+    let acl = hex::decode(acl.replace(' ', "")).expect("digits");
+
+    for contents in ["secret", "old"] {
+        let host = Sandbox::new("echo old >f; chown 1 f");
+        let flags = rustix::fs::XattrFlags::empty();
+        let stored =
+            rustix::fs::setxattr(host.real_path("/f"), "system.posix_acl_access", &acl, flags);
+        if stored == Err(rustix::io::Errno::NOTSUP) {
+            saltern_skip::skip("it needs a file system with ACLs");
+        }
+        stored.expect("the ACL is stored");
+
+        let file = json!({"name": "/f", "user": 0, "contents": contents});
+        host.assert_converges("file.managed", file);
+
+        assert_eq!(host.sh("stat -c %a f"), "640", "{contents}");
     }
 }
