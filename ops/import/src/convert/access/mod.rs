@@ -16,6 +16,7 @@ use saltern_config_loader::salt::is_true;
 use saltern_model::access::{AccessRule, AccessRules, Grant, Provider, Role};
 use saltern_salt_config::convert::{Class, to_text};
 use saltern_salt_config::items;
+use saltern_wire::id::MASTER_ID;
 use saltern_wire::{Map, Value};
 
 /// The master's keys that this module converts.
@@ -227,7 +228,8 @@ pub(super) fn security_warnings(rules: &AccessRules) -> Vec<String> {
     warnings.into_iter().flatten().collect()
 }
 
-/// Returns the ways in which `rules` are stricter than Salt's lists, as steps for the operator.
+/// Returns what the operator has to check in `rules`: where they are stricter than Salt's lists,
+/// and who gets access to the masters.
 pub(crate) fn review_steps(rules: &AccessRules) -> Vec<String> {
     let steps = [
         sentence(
@@ -240,7 +242,15 @@ pub(crate) fn review_steps(rules: &AccessRules) -> Vec<String> {
             rules,
             |grant| !grant.runners.is_empty(),
             "Each step of an orchestration needs its own permission, and only admins can read \
-             pillar through runners. Check the rules of",
+             the pillar of minions through runners. Templates with commands or Python need the \
+             target `saltern_master`, or every function on every minion. Check the rules of",
+        ),
+        sentence(
+            rules,
+            |grant| grant.targets.iter().any(|target| target == MASTER_ID),
+            "The target `saltern_master` stands for Salt's `salt.cmd`. It lets a user read the \
+             pillar of the masters and, with `pillar_host_access`, run code on them and read their \
+             keys. Remove it unless you trust these users like admins",
         ),
     ];
     steps.into_iter().flatten().collect()

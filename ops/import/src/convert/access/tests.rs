@@ -121,8 +121,11 @@ fn a_user_keeps_the_privileged_runners_that_salt_allows() {
         ("'@runner': [salt.cmd]", "salt.cmd", true),
         ("'@sdb': [get]", "sdb.get", false),
     ] {
-        let grant = grant_of(&convert_list(list), Provider::Pam, "a").unwrap();
+        let conversion = convert_list(list);
+        let grant = grant_of(&conversion, Provider::Pam, "a").unwrap();
+        let steps = super::review_steps(&conversion.access).concat();
 
+        assert_eq!(steps.contains("like admins: pam:a."), is_trusted, "{list}");
         assert_eq!(grant.may_run_on_master("a", function), Ok(()), "{list}");
         assert_eq!(grant.is_trusted_with_masters(), is_trusted, "{list}");
     }
