@@ -80,7 +80,6 @@ pub struct CompileRequest {
     /// Whether an operator has chosen the arguments. An event may have chosen those of a rule.
     pub by_operator: bool,
     /// Whether a rule or a schedule has made the call, itself or through its orchestration.
-    #[serde(default)]
     pub by_automation: bool,
     /// The results of the jobs that the templates have opened, in the order of their calls.
     #[serde(default)]
