@@ -90,7 +90,7 @@ pub const REFUSED: &[UnsupportedFlag] = &[
     after_help = "Example:\n  salt 'web-*' cmd.run 'systemctl restart nginx' -b 10%\n\n\
                   The command uses the masters in SALTERN_SERVER, or else the master on this \
                   machine.\nDifferences from Salt are listed in \
-                  /usr/share/doc/saltern/differences-from-salt.md"
+                  /usr/share/doc/saltern/reference/differences-from-salt.md"
 )]
 pub struct Arguments {
     /// The minions to target: a glob of minion ids, unless a target option selects another kind of

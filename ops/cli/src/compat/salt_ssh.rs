@@ -88,7 +88,7 @@ const WRAPPED_MODULES: &[&str] = &[
     after_help = "Example:\n  salt-ssh 'web-*' state.apply nginx\n\n\
                   The command needs no master, and the hosts need neither an agent nor \
                   Python.\nDifferences from Salt are listed in \
-                  /usr/share/doc/saltern/differences-from-salt.md"
+                  /usr/share/doc/saltern/reference/differences-from-salt.md"
 )]
 pub struct Arguments {
     /// The hosts: a glob of the ids in the roster, or USER@HOST
