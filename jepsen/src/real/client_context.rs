@@ -97,6 +97,11 @@ impl ClientContext {
         tokio::time::timeout(within, Arc::clone(&self.pause_lock).write_owned()).await.ok()
     }
 
+    /// Returns whether the clients are paused, or a pause waits for their operations.
+    pub fn is_paused(&self) -> bool {
+        self.pause_lock.try_read().is_err()
+    }
+
     /// Returns the time since the run began.
     pub fn now(&self) -> Duration {
         self.clock.monotonic()

@@ -362,7 +362,7 @@ async fn run_phases(
 
         if let Some(soak) = &mut soak {
             let elapsed = workloads.client_context.now().saturating_sub(begun);
-            soak.restore_if_due(testbed, elapsed, options.time).await?;
+            soak.restore_if_due(testbed, workloads, elapsed, options.time).await?;
         }
     }
 

@@ -45,7 +45,7 @@ const CHECKED_FUNCTIONS: [&str; 2] = ["test.echo", "cmd.run"];
 const MASTER_PARTS: &[&str] = &["log", "state", "snapshots", "statistics", "repositories"];
 
 /// The directories of a minion's data that fill up to a limit of their own.
-const MINION_PARTS: &[&str] = &[];
+const MINION_PARTS: &[&str] = &["objects", "undo"];
 
 /// The share of the run's time that passes before the restore, as a divisor.
 const RESTORE_AFTER: u32 = 6;
@@ -175,6 +175,7 @@ impl Soak {
     pub(super) async fn restore_if_due(
         &mut self,
         testbed: &mut Testbed,
+        workloads: &WorkloadContext,
         elapsed: Duration,
         run_time: Duration,
     ) -> anyhow::Result<()> {
@@ -182,7 +183,7 @@ impl Soak {
             return Ok(());
         }
 
-        self.restore = Some(restore::restore(testbed).await.context("the restore")?);
+        self.restore = Some(restore::restore(testbed, workloads).await.context("the restore")?);
         for process in measured_processes(testbed, &self.attach)? {
             self.clients.spawn(process.run(testbed.context.clone()));
         }

@@ -5,15 +5,16 @@
 //! then require everything that was acknowledged to them. Schedules, beacons, returners and minions
 //! keep running throughout.
 
-use super::script;
+use super::{archive_jobs, script};
 use crate::real::client_context::OpOutcome;
 use crate::real::describe_output;
 use crate::real::nemesis::member::{delete_contents, wipe_and_join};
 use crate::real::testbed::{Testbed, UP_TIMEOUT};
-use crate::real::workload::reactor;
 use crate::real::workload::schedules::{RestoreTimes, now_ms};
+use crate::real::workload::{WorkloadContext, reactor};
 use anyhow::{Context, ensure};
 use saltern_history::Op;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The maximum time for the clients to finish their operations. It is longer than the time after
@@ -26,7 +27,10 @@ const RETURN_DELAY_MS_MAX: u64 = 10_000;
 /// Saves a backup, destroys all masters, and returns when as many serve again.
 ///
 /// Fails if any step does.
-pub(super) async fn restore(testbed: &mut Testbed) -> anyhow::Result<RestoreTimes> {
+pub(super) async fn restore(
+    testbed: &mut Testbed,
+    workloads: &WorkloadContext,
+) -> anyhow::Result<RestoreTimes> {
     let context = testbed.context.clone();
     let masters: Vec<usize> = (0..testbed.masters()).collect();
 
@@ -62,6 +66,13 @@ pub(super) async fn restore(testbed: &mut Testbed) -> anyhow::Result<RestoreTime
     }
     testbed.wait_for_voters().await?;
     testbed.recover_all().await?;
+
+    // Jobs do not expire between the backup and `finish-restore`, so copy the restored ones now.
+    for &number in &masters {
+        let finished = archive_jobs(&context, number, &BTreeSet::new()).await?;
+        archive_jobs(&context, number, &finished).await?;
+    }
+    workloads.recent.clear();
 
     script::call(&context.dir, &["finish-restore"]).await?;
     let strike = format!("restore: {} masters are rebuilt from a backup", masters.len());

@@ -18,10 +18,14 @@ const JOBS_MAX: usize = 2_000;
 
 /// Listens to the event stream of master `number` until the run stops, and records the announced
 /// jobs in the history. Reopens the stream whenever it ends.
+///
+/// Records nothing while the clients are paused. A restore loses the jobs of that time, and gives
+/// their log indexes to other jobs.
 pub(super) async fn run(context: WorkloadContext, number: usize) {
     let client_context = &context.client_context;
     let process = format!("events-{}", number + 1);
     while !client_context.stop.is_cancelled() {
+        drop(client_context.operation_permit().await);
         let mut client = client_context.client_of(number);
         let opened = tokio::time::timeout(OPEN_TIMEOUT, client.events(StreamEvents, None)).await;
         let Ok(Ok(mut events)) = opened else {
@@ -40,6 +44,10 @@ pub(super) async fn run(context: WorkloadContext, number: usize) {
                 () = client_context.stop.cancelled() => break,
                 message = events.next() => message,
             };
+            if client_context.is_paused() {
+                break;
+            }
+
             let Ok(message) = message else { break };
             let Ok(event) = message.decode() else {
                 tracing::error!(data = message.data, "this is no event");

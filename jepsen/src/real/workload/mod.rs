@@ -132,6 +132,11 @@ impl RecentJobs {
     fn all(&self) -> Vec<JobId> {
         self.0.lock().clone()
     }
+
+    /// Forgets all jobs, so that no reader chooses one that has expired during a long pause.
+    pub(super) fn clear(&self) {
+        self.0.lock().clear();
+    }
 }
 
 /// A master's name and the address at which minions connect to it.

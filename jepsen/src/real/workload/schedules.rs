@@ -167,31 +167,57 @@ impl Schedules {
 
     /// Returns the runs that each minion must have made by now.
     fn timetables(&self, workloads: &WorkloadContext) -> Vec<Fact> {
-        let active_ms = self.from_ms..=now_ms();
+        let until_ms = now_ms();
         let of_cluster = OF_CLUSTER.map(|(name, skipping, count)| (name, 1, skipping, count));
         let own = (OWN, OWN_PERIODS, Skipping::Never, workloads.workers.len());
 
         let mut timetables = Vec::new();
         for (name, periods, skipping, count) in of_cluster.into_iter().chain([own]) {
-            for minion in workloads.workers.iter().take(count) {
-                timetables.push(Fact::Expected(Timetable {
-                    schedule: name.into(),
-                    minion: minion.clone(),
-                    due: DueTimes::Every(periods * self.period_seconds * 1_000),
-                    active_ms: active_ms.clone(),
-                    skipping,
-                }));
+            // A restore interrupts the schedules of the cluster.
+            let interval_ms = periods * self.period_seconds * 1_000;
+            let active_times = match &self.restore {
+                Some(RestoreTimes { lost_ms, unfrozen_ms }) if name != OWN => {
+                    vec![self.from_ms..=*lost_ms.start(), *unfrozen_ms + interval_ms..=until_ms]
+                }
+                Some(_) | None => Vec::from([self.from_ms..=until_ms]),
+            };
 
-                // A minion's own schedule goes on while the masters are down or frozen.
-                if let Some(RestoreTimes { lost_ms, unfrozen_ms }) = &self.restore {
-                    let until_ms = if name == OWN { lost_ms.end() } else { unfrozen_ms };
-                    let due_ms = *lost_ms.start()..=*until_ms;
+            for minion in workloads.workers.iter().take(count) {
+                for active_ms in &active_times {
+                    timetables.push(Fact::Expected(Timetable {
+                        schedule: self.checked_name(name, *active_ms.start()),
+                        minion: minion.clone(),
+                        due: DueTimes::Every(interval_ms),
+                        active_ms: active_ms.clone(),
+                        skipping,
+                    }));
+                }
+
+                // A minion's own schedule goes on, but the restore loses some of its reports.
+                if let Some(restore) = self.restore.as_ref().filter(|_| name == OWN) {
                     let minion = minion.clone();
+                    let due_ms = restore.lost_ms.clone();
                     timetables.push(Fact::Excused { schedule: name.into(), minion, due_ms });
                 }
             }
         }
         timetables
+    }
+
+    /// Returns the name under which the checker knows the schedule `name` at the due time `due_ms`.
+    ///
+    /// After a restore, the interval of a schedule of the cluster counts from the unfreezing. The
+    /// checker requires one rhythm of each schedule, so the later occurrences get another name.
+    fn checked_name(&self, name: &str, due_ms: u64) -> String {
+        let Some(restore) = &self.restore else { return name.to_owned() };
+
+        // The backup holds the next due time of the old rhythm, which is recorded as skipped.
+        let old_rhythm_until_ms = *restore.lost_ms.end() + self.period_seconds * 1_000;
+        if name == OWN || due_ms <= old_rhythm_until_ms {
+            name.to_owned()
+        } else {
+            format!("{name} after the restore")
+        }
     }
 
     /// Returns the starts, the skips and the runs that were cut short. Also returns the lines of
@@ -203,12 +229,18 @@ impl Schedules {
         let context = &workloads.client_context;
         self.read_finished_jobs(context).await?;
         let mut facts = read_skips(workloads).await?;
+        for fact in &mut facts {
+            if let Fact::Skipped { schedule, due_ms, .. } = fact {
+                *schedule = self.checked_name(schedule, *due_ms.start());
+            }
+        }
 
         // Index the occurrences by the first two words of their markers. A run that was reported
         // twice has two entries, and so counts as doubled.
         let mut occurrences: BTreeMap<String, Vec<Occurrence>> = BTreeMap::new();
         for (jid, view) in &self.finished {
             let Some((schedule, due_ms)) = due_time_of(view) else { continue };
+            let schedule = self.checked_name(schedule, due_ms);
             let returned = view.returns.iter().map(|(minion, returned)| {
                 (minion.to_string(), returned.state, returned.value.as_str())
             });
@@ -218,7 +250,7 @@ impl Schedules {
                 .map(|missing| (missing.minion.to_string(), missing.state, None));
 
             for (minion, state, output) in returned.chain(missing) {
-                let occurrence = Occurrence::new(schedule, &minion, due_ms);
+                let occurrence = Occurrence::new(&schedule, &minion, due_ms);
                 if matches!(state, Progress::Interrupted | Progress::Expired) {
                     facts.push(Fact::CutShort(occurrence.clone()));
                 }
