@@ -10,11 +10,11 @@ use saltern_lab::stock::Release;
 use serde_json::json;
 use std::process::Command;
 
-/// The script that unpacks version `$2` of the packages into `$1`. It writes the old loader into
-/// the programs, because a master starts its workers through `/proc/self/exe`.
+/// The script that unpacks version `$2` of the packages for x86-64 into `$1`. It writes the old
+/// loader into the programs, because a master starts its workers through `/proc/self/exe`.
 const UNPACK: &str = r#"
 release=$(../ops/deploy/test-release)
-for package in "$release"/apt/pool/*_"$2"_*; do
+for package in "$release"/apt/pool/*_"$2"_amd64.deb; do
     dpkg-deb --extract "$package" "$1"
 done
 
