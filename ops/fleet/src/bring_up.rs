@@ -19,7 +19,7 @@ use saltern_model::key::KeyState;
 use saltern_system::clock::SystemEntropy;
 use saltern_wire::MinionId;
 use saltern_wire::cast;
-use saltern_wire::master::MasterState;
+use saltern_wire::master::{MasterState, majority};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -195,17 +195,21 @@ impl Cluster {
     }
 
     /// Waits until every running master has a quorum and reports exactly `count` voters that are
-    /// reachable and have finished joining.
+    /// reachable and have finished joining. If they can tolerate a failure, they then do.
     ///
     /// Fails if a process exits or the wait times out.
     pub async fn wait_for_voters(&mut self, count: usize) -> Result<(), BringUpError> {
         let has_all_voters = move |status: &ClusterStatus| {
-            let voting = status
+            let voters = status
                 .members
                 .iter()
                 .filter(|member| member.role == "leader" || member.role == "follower");
-            voting.filter(|member| member.reachable && member.state != MasterState::Joining).count()
-                == count
+            let spare = count.saturating_sub(majority(voters.clone().count()));
+            let working =
+                voters.filter(|member| member.reachable && member.state != MasterState::Joining);
+
+            // A new voter is listed as soon as its promotion has begun.
+            working.count() == count && (spare == 0 || status.failure_tolerance > 0)
         };
 
         for number in 0..self.fleet.masters.len() {

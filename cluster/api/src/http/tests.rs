@@ -282,6 +282,7 @@ fn readiness_names_the_checks_that_fail() {
             term: 1,
         },
         members: Vec::new(),
+        is_membership_changing: false,
         last_log,
         applied,
     };

@@ -596,6 +596,7 @@ impl Consensus {
         RaftStatus {
             quorum: self.quorum(),
             members,
+            is_membership_changing: raft.joint || raft.membership_index > raft.applied,
             last_log: raft.last_log,
             applied: raft.applied,
         }

@@ -58,6 +58,8 @@ pub struct RaftStatus {
     pub quorum: Quorum,
     /// The members of the group, including this master.
     pub members: Vec<RaftMember>,
+    /// Whether a change of the members has begun and is not committed yet.
+    pub is_membership_changing: bool,
     /// The index of the newest entry in this master's log.
     pub last_log: u64,
     /// The index of the newest entry that this master has applied.
@@ -98,10 +100,17 @@ pub struct ProbeResult {
 
 impl RaftStatus {
     /// Returns how many more voters can fail before the cluster loses its quorum. Returns 0 if this
-    /// master has no quorum now. The voters in `short_of_space` count as failed.
+    /// master has no quorum now, or while the members change. The voters in `short_of_space` count
+    /// as failed.
     pub fn failure_tolerance(&self, short_of_space: &BTreeSet<MasterId>) -> u32 {
         // Voters can be reachable without forming a quorum, for example during an election.
         if !self.quorum.fresh {
+            return 0;
+        }
+
+        // Until a change is committed, a majority of the former voters is needed too. Two voters
+        // that are about to become three tolerate no failure.
+        if self.is_membership_changing {
             return 0;
         }
 
@@ -146,6 +155,7 @@ mod tests {
         RaftStatus {
             quorum,
             members: voters.iter().enumerate().map(member).collect(),
+            is_membership_changing: false,
             last_log: 0,
             applied: 0,
         }
@@ -170,6 +180,12 @@ mod tests {
     fn failure_tolerance_is_zero_without_a_quorum() {
         let mut status = raft(&[true, true, true]);
         status.quorum.fresh = false;
+        assert_eq!(status.failure_tolerance(&BTreeSet::new()), 0);
+    }
+
+    #[test]
+    fn failure_tolerance_is_zero_until_a_change_of_the_members_is_committed() {
+        let status = RaftStatus { is_membership_changing: true, ..raft(&[true; 3]) };
         assert_eq!(status.failure_tolerance(&BTreeSet::new()), 0);
     }
 

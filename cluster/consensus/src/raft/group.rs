@@ -145,6 +145,8 @@ pub struct LeaderState {
     /// Whether the newest membership is a joint configuration, in which both the old and the new
     /// voters must agree.
     pub joint: bool,
+    /// The log index of the newest membership, which takes effect before it is committed.
+    pub membership_index: u64,
     /// The highest log index that each member is known to have. Empty unless this master leads.
     pub matched: BTreeMap<MasterId, Option<u64>>,
     /// The reason why the Raft core stopped, or `None` while it runs.
@@ -412,6 +414,7 @@ impl Group {
             voters: ids(membership.voter_ids().collect()),
             learners: ids(membership.learner_ids().collect()),
             joint: membership.get_joint_config().len() > 1,
+            membership_index: metrics.membership_config.log_id().map_or(0, |id| id.index()),
             matched: matched
                 .map(|(id, log)| (MasterId(*id), log.as_ref().map(|log| log.index())))
                 .collect(),

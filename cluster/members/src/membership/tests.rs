@@ -63,6 +63,7 @@ pub(super) fn group(voters: &[u64], learners: &[u64]) -> LeaderState {
         voters: ids(voters),
         learners: ids(learners),
         joint: false,
+        membership_index: 1,
         matched: matched.collect::<BTreeMap<_, _>>(),
         stopped: None,
     }
