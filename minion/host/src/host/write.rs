@@ -190,8 +190,12 @@ impl HostMut {
         let missing: Vec<&Path> = path.ancestors().take_while(|dir| !self.is_dir(dir)).collect();
         for dir in missing.into_iter().rev().filter(|dir| !self.is_dir(dir)) {
             self.change_at("create directory", dir, |location| {
-                location.create_directory()?;
-                let created = location.open(OFlags::PATH | OFlags::DIRECTORY)?;
+                let open = || location.open(OFlags::PATH | OFlags::DIRECTORY);
+                if let Err(error) = location.create_directory() {
+                    // Another run or program may have created it since the check.
+                    return open().map(drop).or(Err(error));
+                }
+                let created = open()?;
 
                 // By default, apply the umask and retain a set-gid bit inherited from the parent.
                 let inherited = created.metadata()?.mode() & Mode::SGID.bits();
@@ -590,6 +594,50 @@ fn suspend_acl(acl: &mut [u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Context, NoTree};
+    use saltern_system::clock::SystemClock;
+    use saltern_wire::MinionId;
+    use std::rc::Rc;
+    use std::sync::Arc;
+
+    /// Creates `/srv` with the mode 0700. Just before that, `rival` is called with its real path.
+    fn create_after(rival: fn(&Path)) -> Result<u32, FunctionError> {
+        let root = tempfile::tempdir().unwrap();
+        let context = Context {
+            id: MinionId::new("web-1").unwrap(),
+            job: None,
+            grains: Arc::default(),
+            clock: Arc::new(SystemClock::new()),
+            output_bytes_max: 0,
+            reference: Default::default(),
+        };
+        let host = HostMut::new(context, root.path(), Rc::new(NoTree));
+
+        let real_path = root.path().join("srv");
+        let hook = Rc::new(move || {
+            rival(&real_path);
+            Ok(())
+        });
+        host.with_before_change(hook, || {
+            host.create_dirs_with("/srv".as_ref(), Permissions::mode(0o700))
+        })?;
+        Ok(root.path().join("srv").metadata().unwrap().mode() & 0o777)
+    }
+
+    #[test]
+    fn a_directory_that_appears_meanwhile_is_accepted_as_it_is() {
+        let mode = create_after(|path| {
+            fs::create_dir(path).unwrap();
+            fs::set_permissions(path, fs::Permissions::from_mode(0o751)).unwrap();
+        });
+        assert_eq!(mode.unwrap(), 0o751);
+    }
+
+    #[test]
+    fn a_link_that_appears_meanwhile_is_not_taken_for_the_directory() {
+        let error = create_after(|path| std::os::unix::fs::symlink(".", path).unwrap());
+        assert!(error.unwrap_err().to_string().contains("File exists"));
+    }
 
     #[test]
     fn a_suspended_acl_keeps_a_file_private_until_the_mode_is_set() {
