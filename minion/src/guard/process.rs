@@ -67,7 +67,10 @@ impl Launch {
     pub(super) fn command(&self, subcommand: &str) -> Command {
         let mut command = Command::new(&self.program);
         command.arg(subcommand).args(&self.flags);
-        if self.working_dir.is_dir() {
+
+        // An agent inherits its directory, and may have no permission to enter it. Looking up `.`
+        // needs that permission too.
+        if self.working_dir.join(".").is_dir() {
             command.current_dir(&self.working_dir);
         }
 
