@@ -140,7 +140,7 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
     let desired = DesiredDirectory::read(args)?;
     let accepts_symlink = args.flag("allow_symlink", true)? && !args.flag("force", false)?;
     if !host.is_dir(&name) || !accepts_symlink && host.link(&name).is_some() {
-        return plan_creation(host, args.clone(), name, desired.root);
+        return plan_creation(host, args.clone(), name, desired);
     }
 
     // The directory exists. Verify that no other user's link redirects its path, then find what
@@ -196,7 +196,7 @@ fn apply_fixes(host: &HostMut, dir: &Path, fixes: &[OwnershipFix]) -> Result<(),
 ///
 /// A file or symlink at that path is moved to `backupname`, or removed with `force`. Fails if
 /// neither is set.
-fn plan_creation(host: &Host, args: Args, name: String, owner: Ownership) -> CheckResult {
+fn plan_creation(host: &Host, args: Args, name: String, desired: DesiredDirectory) -> CheckResult {
     let mut changes = json!({&name: {"directory": "new"}});
     let mut predicted = predicted_result(changes.clone());
     let mut backup = None;
@@ -230,7 +230,7 @@ fn plan_creation(host: &Host, args: Args, name: String, owner: Ownership) -> Che
 
     CheckOutcome::needs_change(predicted, move |host| {
         let path = Path::new(&name);
-        let permissions = owner.permissions(host)?;
+        let permissions = desired.root.permissions(host)?;
 
         match backup {
             Some(backup) => paths::move_over(host, &args, path, &backup)?,
@@ -239,12 +239,15 @@ fn plan_creation(host: &Host, args: Args, name: String, owner: Ownership) -> Che
                 host,
                 &args,
                 path,
-                &owner,
+                &desired.root,
                 &format!("No directory to create {name} in"),
             )?,
         }
 
         host.create_dirs_with(path, permissions)?;
+
+        // Another run or program may have created the directory since the check.
+        apply_fixes(host, path, &desired.find_fixes(host, &args, path)?)?;
         Ok(StateResult::new("", changes))
     })
 }

@@ -2,6 +2,8 @@
 
 use super::sandbox::{Sandbox, with};
 use serde_json::json;
+use std::fs;
+use std::rc::Rc;
 
 #[test]
 fn clean_keeps_what_required_states_manage_and_what_is_excluded() {
@@ -18,6 +20,20 @@ fn clean_keeps_what_required_states_manage_and_what_is_excluded() {
         json!({"name": "/d/", "clean": true, "exclude_pat": "*/keep", "__required__": required}),
     );
     assert_eq!(host.sh("find d out | sort | xargs"), "d d/f d/r d/r/a d/x d/x/keep out out/f");
+}
+
+#[test]
+fn a_directory_that_appears_after_the_check_gets_the_desired_mode() {
+    let host = Sandbox::new("");
+    let real_path = host.real_path("d");
+    let rival = Rc::new(move || {
+        fs::create_dir_all(&real_path).unwrap();
+        Ok(())
+    });
+    host.host.with_before_change(rival, || {
+        host.assert_converges("file.directory", json!({"name": "/d", "mode": "0710"}));
+    });
+    assert_eq!(host.sh("stat -c %a d"), "710");
 }
 
 #[test]
