@@ -69,5 +69,5 @@ fn main() -> ExitCode {
     }));
 
     runtime.shutdown_timeout(std::time::Duration::from_millis(500));
-    ExitCode::from(code)
+    saltern_system::exit_code::exit_now(code)
 }

@@ -127,8 +127,7 @@ impl Drop for Isolation {
     fn drop(&mut self) {
         for runtime in self.runtimes.drain(..) {
             // Shutting down a runtime blocks, so it must not happen on an async worker thread. The
-            // process waits for blocking tasks before it exits. That matters because a surviving
-            // thread could use the storage engine after its globals are destroyed.
+            // process waits for blocking tasks before it exits, so the databases can close.
             match Handle::try_current() {
                 Ok(common) => {
                     drop(common.spawn_blocking(|| runtime.shutdown_timeout(SHUTDOWN_TIMEOUT)))

@@ -4,7 +4,7 @@
 use clap::Parser;
 use saltern_cluster::isolation;
 use saltern_cluster::program::{Arguments, run_command};
-use saltern_system::stdio;
+use saltern_system::{exit_code, stdio};
 use std::process::ExitCode;
 
 /// The master's allocator. Thousands of log entries and write batches of 100 KiB and more are
@@ -62,5 +62,7 @@ fn main() -> ExitCode {
 
     let code = runtime.block_on(run_command(arguments));
     runtime.shutdown_timeout(isolation::SHUTDOWN_TIMEOUT);
-    ExitCode::from(code)
+
+    // On a busy machine, a thread may still be using the storage engine.
+    exit_code::exit_now(code)
 }

@@ -9,6 +9,7 @@
 //!
 //! Signal handlers belong to the whole process, so the state of this module is global.
 
+use crate::exit_code;
 use signal_hook::consts::{SIGINT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::flag;
 use signal_hook::iterator::Signals;
@@ -72,9 +73,7 @@ pub fn exec_unless_stopping(command: &mut Command) -> io::Error {
     EXEC_PENDING.store(true, Ordering::SeqCst);
     if STOP_REQUESTED.load(Ordering::SeqCst) {
         tracing::info!("received a stop signal during a restart; exiting instead of restarting");
-        // Unlike `std::process::exit`, this does not destroy the C++ globals that other threads may
-        // still use.
-        signal_hook::low_level::exit(0);
+        exit_code::exit_now(0);
     }
 
     let error = command.exec();

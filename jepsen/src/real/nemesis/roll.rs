@@ -56,10 +56,12 @@ impl Nemesis for RollingRestart {
     }
 
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
-        let Some((number, _)) = self.stopped.take() else { return Ok(()) };
+        let Some((number, code)) = self.stopped.take() else { return Ok(()) };
         testbed.start(number)?;
         testbed.cluster.wait_for_serving(number, UP_TIMEOUT).await?;
-        change_membership(testbed, MemberChange::Undrain, number).await
+        change_membership(testbed, MemberChange::Undrain, number).await?;
+        anyhow::ensure!(code == Some(0), "after SIGTERM, its exit code was {code:?} and not 0");
+        Ok(())
     }
 }
 

@@ -52,6 +52,29 @@ async fn sigterm_stops_a_master_that_is_restarting_for_another_profile() -> anyh
     Ok(())
 }
 
+/// Checks that a master leaves the globals of RocksDB intact for the threads that still run when it
+/// exits. With `LD_DEBUG`, the dynamic linker reports the constructors and destructors that it calls.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_exits_without_running_the_destructors_of_libraries() -> anyhow::Result<()> {
+    let mut test_cluster = RealCluster::start_masters_only(RealClusterOptions {
+        masters: 1,
+        ..RealClusterOptions::default()
+    })
+    .await?;
+    let program = test_cluster.cluster.fleet.binaries().master.display().to_string();
+    let shell = Shell::of(&test_cluster)?;
+
+    let master = master(&mut test_cluster, 0)?;
+    master.terminate();
+    let exit = master.wait(SETTLE_TIMEOUT).await.context("the master is still running")?;
+    ensure!(exit.status.success(), "{:?}", exit.last_lines);
+
+    let check = format!("LD_DEBUG=files {program} check -c $LAB/master-1/master.yaml 2>&1");
+    let trace = shell.run(&check)?;
+    ensure!(trace.contains("calling init") && !trace.contains("calling fini"), "{trace}");
+    Ok(())
+}
+
 /// Checks that masters log no "raft stopped" error when they restart for a new timing profile, the
 /// named set of Raft timeouts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
