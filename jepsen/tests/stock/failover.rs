@@ -1,7 +1,7 @@
 //! Masters fail while a stock minion runs a job. The job runs once, its return is recorded, and the
 //! minion stays reachable without help.
 
-use crate::fleet::{Masters, StockFleet, TIMEOUT, wait_for_return};
+use crate::fleet::{Masters, StockFleet, TIMEOUT, wait_for_return_within};
 use crate::held_job::HeldJob;
 use anyhow::{Context, ensure};
 use saltern_api_types::Presence;
@@ -15,9 +15,17 @@ use saltern_lab::stock::{Daemon, Release};
 use saltern_system::clock::SystemClock;
 use saltern_wait::Wait;
 use saltern_wire::io::Clock;
+use std::time::Duration;
 
 /// The id of the minion.
 const ID: &str = "web";
+
+/// The longest time that the minion may need to leave a failed master.
+///
+/// In failover mode, Salt 3006 leaves a frozen master only if its periodic check finds no TCP
+/// connection. The master's kernel still accepts connections, so the check has to fall into the
+/// short pause before ZeroMQ's next attempt, which comes every half minute.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn jobs_survive_the_death_of_one_master_and_of_all() -> anyhow::Result<()> {
@@ -143,7 +151,9 @@ impl Scenario {
             .within(TIMEOUT)
             .until_ok(async || Ok(jobs::submit(&mut client, &ping).await?.jid))
             .await?;
-        let pong = wait_for_return(&mut client, jid).await.context(format!("{fault:?}"))?;
+        let pong = wait_for_return_within(&mut client, jid, FAILOVER_TIMEOUT)
+            .await
+            .context(format!("{fault:?}"))?;
         ensure!(pong.value == true, "{fault:?}: {pong:?}");
         let reached = clock.monotonic();
 

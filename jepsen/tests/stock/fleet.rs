@@ -322,8 +322,17 @@ pub fn salt_call(minion: &Daemon, arguments: &[&str]) -> anyhow::Result<Value> {
 
 /// Waits until the master of `client` has the return of a job that has one minion.
 pub async fn wait_for_return(client: &mut Client, jid: JobId) -> anyhow::Result<ReturnView> {
+    wait_for_return_within(client, jid, TIMEOUT).await
+}
+
+/// Like [`wait_for_return`], but fails only after `timeout`.
+pub async fn wait_for_return_within(
+    client: &mut Client,
+    jid: JobId,
+    timeout: Duration,
+) -> anyhow::Result<ReturnView> {
     Wait::here()
-        .within(TIMEOUT)
+        .within(timeout)
         .until_ok(async || {
             let mut job = jobs::look_up(client, jid).await?;
             let returned = job.returns.pop_first().map(|(_, returned)| returned);
