@@ -41,6 +41,7 @@ fn main() -> ExitCode {
         return code;
     }
 
+    saltern_cluster::allocator::release_large_blocks();
     let arguments = match Arguments::try_parse() {
         Ok(arguments) => arguments,
         Err(error) => error.exit(),

@@ -1,5 +1,5 @@
-//! The `saltern-master` program: its subcommands ([`program`]) and its Tokio runtimes
-//! ([`isolation`]).
+//! The `saltern-master` program: its subcommands ([`program`]), its Tokio runtimes
+//! ([`isolation`]) and the settings of its [`allocator`].
 //!
 //! Each of the master's main crates imports only those to its right:
 //!
@@ -13,6 +13,7 @@
 // These macros panic if the reader has closed the pipe. Use `saltern_system::stdio` instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+pub mod allocator;
 #[cfg(test)]
 mod fuzz;
 pub mod isolation;

@@ -2,8 +2,8 @@
 //! that tests can call it.
 
 use clap::Parser;
-use saltern_cluster::isolation;
 use saltern_cluster::program::{Arguments, run_command};
+use saltern_cluster::{allocator, isolation};
 use saltern_system::{exit_code, stdio};
 use std::process::ExitCode;
 
@@ -21,6 +21,8 @@ fn main() -> ExitCode {
     if let Some(code) = saltern_render::run_worker_if_asked() {
         return code;
     }
+
+    allocator::release_large_blocks();
 
     // Set up fault injection and the deliberate bugs that tests can switch on.
     saltern_wire::testing::fault::start();
