@@ -222,6 +222,7 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Fini
     let (fault_counts, skipped) = match phases {
         // A process no longer starts. Check the history so far, which names that process.
         Err(error) if error.is::<MasterDown>() => {
+            tracing::error!(%error, "the run ends early, so unread results will count as lost");
             return Ok(ended_early(mix, options, &testbed, &workloads));
         }
         result => result?,
