@@ -13,12 +13,10 @@ const LARGE_BLOCK_BYTES: c_int = 128 * 1024;
 /// Makes glibc return each large block to the kernel when it is freed. Call it before any other
 /// thread exists.
 ///
-/// By default, glibc raises that size to the largest block that has been freed. Each thread then
-/// keeps the memory of all the write buffers and large values that it has ever held at once.
-#[expect(
-    unsafe_code,
-    reason = "glibc has no other interface for this, and rustix does not wrap it"
-)]
+/// By default, glibc does so only for blocks that are larger than any that it has freed before.
+/// Each thread then keeps the memory of all the write buffers and large values that it has ever
+/// held at once.
+#[expect(unsafe_code, reason = "rustix does not wrap mallopt")]
 pub fn release_large_blocks() {
     unsafe extern "C" {
         /// Declared in `malloc.h`.
@@ -45,7 +43,8 @@ mod tests {
         })
     }
 
-    /// A test uses the C library's allocator for its own vectors.
+    /// The vectors stand in for RocksDB's buffers. Only the master's executable installs mimalloc,
+    /// so in a test they come from glibc.
     #[test]
     fn a_large_block_goes_back_to_the_kernel_after_a_larger_one_was_freed() {
         release_large_blocks();

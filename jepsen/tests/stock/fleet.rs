@@ -325,7 +325,8 @@ pub async fn wait_for_return(client: &mut Client, jid: JobId) -> anyhow::Result<
     wait_for_return_within(client, jid, TIMEOUT).await
 }
 
-/// Like [`wait_for_return`], but fails only after `timeout`.
+/// Waits until the master of `client` has the return of a job that has one minion. Fails if that
+/// takes longer than `timeout`.
 pub async fn wait_for_return_within(
     client: &mut Client,
     jid: JobId,
