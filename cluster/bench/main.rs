@@ -21,6 +21,7 @@ mod tally;
 use clap::Parser;
 use request::{Bench, serve_requests};
 use saltern_cluster::program::{Arguments, run_command_with_hook};
+use saltern_cluster::{allocator, isolation};
 use std::process::ExitCode;
 
 /// The environment variable with the path of the socket for benchmark requests.
@@ -41,13 +42,14 @@ fn main() -> ExitCode {
         return code;
     }
 
-    saltern_cluster::allocator::release_large_blocks();
+    allocator::release_large_blocks();
     let arguments = match Arguments::try_parse() {
         Ok(arguments) => arguments,
         Err(error) => error.exit(),
     };
 
-    let runtime = match saltern_cluster::isolation::common() {
+    let started = allocator::release_free_pages_regularly().and_then(|()| isolation::common());
+    let runtime = match started {
         Ok(runtime) => runtime,
         Err(error) => {
             eprintln!("raft-member: cannot start: {error}");

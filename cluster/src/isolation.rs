@@ -11,7 +11,7 @@
 //!
 //! The priorities matter when CPU cores are scarce. A late session only delays a response, but a
 //! late heartbeat causes an election. The socket that publishes jobs has one more thread of its own
-//! (`saltern_pubsub::zmq`).
+//! (`saltern_pubsub::zmq`), and so has the [allocator](crate::allocator).
 //!
 //! Work on the Raft group's thread must be brief. Longer work goes to `saltern-apply` or
 //! `saltern-common`. The threads are named so that an operator can see which part of a master is

@@ -50,7 +50,8 @@ fn main() -> ExitCode {
         ));
     }
 
-    let runtime = match isolation::common() {
+    let started = allocator::release_free_pages_regularly().and_then(|()| isolation::common());
+    let runtime = match started {
         Ok(runtime) => runtime,
         Err(error) => {
             stdio::print_error(format_args!(
