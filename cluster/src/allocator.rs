@@ -13,7 +13,7 @@ const M_MMAP_THRESHOLD: c_int = -3;
 /// value, and is below the step in which a write buffer grows.
 const LARGE_BLOCK_BYTES: c_int = 128 * 1024;
 
-/// The time between two searches for free pages. One search takes a few milliseconds.
+/// How often the master makes glibc return its free pages to the kernel.
 const TRIM_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Makes glibc return each large block to the kernel when it is freed. Call it before any other
@@ -37,7 +37,7 @@ pub fn release_large_blocks() {
 /// Starts the thread `saltern-trim`, which makes glibc return its free pages to the kernel every
 /// ten seconds.
 ///
-/// By itself, glibc returns only the free end of a heap, and each thread has a heap of its own.
+/// By itself, glibc returns only the free end of a heap, and it keeps up to eight heaps per core.
 /// Every heap would thus stay at the largest size that it has ever had.
 ///
 /// Fails if the thread cannot be started.
