@@ -64,6 +64,11 @@ pub async fn minion_moved(
 ) -> anyhow::Result<Vec<Figure>> {
     let mut gaps = Vec::new();
     for _ in 0..rounds {
+        // A master that has just restarted learns from its peers where the minions are.
+        for master in 0..cluster.fleet.masters.len() {
+            cluster.wait_for_connected(master, cluster.fleet.minions.len()).await?;
+        }
+
         let victim = busiest(cluster).await?;
         let survivors = others(cluster, victim);
         let orphaned = attached_to(cluster, survivors[0], victim).await?;
@@ -93,10 +98,6 @@ pub async fn minion_moved(
                 cluster.fleet.masters[victim].process.as_ref().context("it was frozen")?.thaw();
                 cluster.wait_for_voters(cluster.fleet.masters.len()).await?;
             }
-        }
-
-        for master in 0..cluster.fleet.masters.len() {
-            cluster.wait_for_connected(master, cluster.fleet.minions.len()).await?;
         }
     }
 
