@@ -279,6 +279,19 @@ impl World {
         self.replica.run(Command::Key(KeyCommand::Enrolment(redeem)))
     }
 
+    /// Enrols the minion of `instance`, and reports its address in the grains.
+    fn enrol_instance(&mut self, instance: &Instance) {
+        self.enrol(instance.name.as_str(), instance.machine).unwrap();
+        let facts = json!({"ipv4": ["127.0.0.1", instance.private_ips[0]]});
+        let report = MinionCommand::Facts {
+            minion: instance.name.clone(),
+            incarnation: 1,
+            version: "1".into(),
+            facts: facts.as_object().cloned().unwrap().into(),
+        };
+        self.replica.run(Command::Minion(report)).unwrap();
+    }
+
     fn phase(&self, name: &str) -> Option<MachinePhase> {
         self.replica.tables.machine(&minion_id(name)).map(|machine| machine.phase)
     }
@@ -522,15 +535,7 @@ fn each_kind_of_orphan_is_named_and_pruned() {
     world.instances.extend([instance(8, ids[2], "c"), instance(9, ids[3], "d")]);
 
     // The later instance of c is the one that enrols.
-    world.enrol("c", ids[2]).unwrap();
-    let facts = json!({"ipv4": ["127.0.0.1", "192.0.2.8"]}).as_object().cloned().unwrap();
-    let report = MinionCommand::Facts {
-        minion: minion_id("c"),
-        incarnation: 1,
-        version: "1".into(),
-        facts: facts.into(),
-    };
-    world.replica.run(Command::Minion(report)).unwrap();
+    world.enrol_instance(&instance(8, ids[2], "c"));
 
     world.replica.advance_seconds(15 * 60);
     world.query();
@@ -796,6 +801,69 @@ fn a_destruction_waits_for_a_confirmed_instance_that_is_not_listed_yet() {
     world.replica.now = world.replica.now.plus(Duration::from_secs(10));
     assert_eq!(statuses(&world.drive(destruction.jid)), [Changed]);
     assert_eq!(world.instances, []);
+}
+
+#[test]
+fn pruning_waits_for_a_duplicate_that_is_not_listed_yet() {
+    let mut world = World::new();
+    let id = world.run(apply(&["a"])).tasks[0].id;
+    let enrolled = instance(7, id, "a");
+    let hidden = std::mem::replace(&mut world.instances, vec![enrolled.clone()]);
+    world.enrol_instance(&enrolled);
+    world.query();
+
+    let pruning = world.start(json!({"prune": [id]}));
+    let (inspection, listed) = world.open_next_job(pruning).unwrap();
+    world.answer(inspection, listed);
+    let (change, remaining) = world.open_next_job(pruning).unwrap();
+
+    // A listing ends the doubt before the reply of the job that has missed the duplicate arrives.
+    world.instances.extend(hidden);
+    world.query();
+    world.answer(change, remaining);
+    assert_eq!(statuses(&world.drive(pruning)), [TaskStatus::Waiting]);
+    assert_eq!(world.orphans(), [OrphanKind::Duplicate]);
+
+    world.replica.now = world.replica.now.plus(Duration::from_secs(10));
+    assert_eq!(statuses(&world.drive(pruning)), [Changed]);
+    assert_eq!(world.instances, [enrolled]);
+    assert_eq!(world.orphans(), []);
+}
+
+#[test]
+fn stopping_waits_for_an_instance_that_is_not_listed_until_the_doubt_ends() {
+    let mut world = World::new();
+    let id = world.run(apply(&["a"])).tasks[0].id;
+    world.instances = vec![instance(7, id, "a")];
+
+    let stopping = world.run(json!({"stop": ["a"]}));
+    assert_eq!(statuses(&stopping), [TaskStatus::Waiting]);
+
+    world.replica.advance_seconds(5 * 60);
+    assert_eq!(statuses(&world.drive(stopping.jid)), [Changed]);
+}
+
+#[test]
+fn a_duplicate_that_is_listed_during_a_creation_or_a_stop_stays_reported() {
+    for is_stop in [false, true] {
+        let mut world = World::new();
+        let (mut jid, (mut change, mut reply)) = world.start_creating(&["a"]);
+        if is_stop {
+            world.answer(change, reply);
+            world.drive(jid);
+            world.query();
+            jid = world.start(json!({"stop": ["a"]}));
+            (change, reply) = world.open_next_job(jid).unwrap();
+        }
+
+        world.instances.push(instance(7, world.instances[0].machine, "a"));
+        world.query();
+        world.answer(change, reply);
+
+        let operation = world.drive(jid);
+        assert!(operation.tasks[0].comment.is_some(), "{operation:?}");
+        assert_eq!(world.orphans(), [OrphanKind::Duplicate]);
+    }
 }
 
 #[test]

@@ -255,7 +255,8 @@ fn update_machines(
             updated.machine.instances.extend(rows::except(&found, &row.machine.instances));
         } else {
             updated.machine.instances = found;
-            updated.in_doubt_until = LogicalTime::ZERO;
+            // The doubt ends now, but still applies to the jobs that were opened earlier.
+            updated.in_doubt_until = row.in_doubt_until.min(tx.time);
         }
         if updated != *row {
             changed.push(updated);

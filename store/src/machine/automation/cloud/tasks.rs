@@ -233,6 +233,12 @@ fn read_outcomes(
                 }
                 destroyed.extend(found);
             }
+            Outcome::Done(instances)
+                if !matches!(change, Change::Create { .. })
+                    && may_have_missed_instance(tx, open, position, job, &instances) =>
+            {
+                wait_for_listing(tx, open, position, job);
+            }
             Outcome::Done(instances) => complete(tx, open, position, instances),
             Outcome::NotListedYet => wait_for_listing(tx, open, position, job),
             Outcome::Unavailable(error) | Outcome::Unknown(error) => {
@@ -248,13 +254,37 @@ fn read_outcomes(
     Ok(())
 }
 
+/// Returns whether the provider may have hidden a known instance of the task at `position` from
+/// `job`. A driver changes only what the provider lists. `instances` are those of the job's reply.
+///
+/// A pruned duplicate is absent too, so its destruction is certain only once the doubt has ended.
+fn may_have_missed_instance(
+    tx: &Transaction<'_>,
+    open: &OpenOperation,
+    position: usize,
+    job: &DriverJob,
+    instances: &[Instance],
+) -> bool {
+    rows::of_task(tx.index, &open.operation.tasks[position]).is_some_and(|row| {
+        job.opened < row.in_doubt_until
+            && !rows::except(&row.machine.instances, instances).is_empty()
+    })
+}
+
 /// Records that a change other than a destruction is complete, and has left these `instances`.
 fn complete(
     tx: &mut Transaction<'_>,
     open: &mut OpenOperation,
     position: usize,
-    instances: Vec<Instance>,
+    mut instances: Vec<Instance>,
 ) {
+    // Another listing may have found a late duplicate while the job was running.
+    let task = &open.operation.tasks[position];
+    if let Some(row) = rows::of_task(tx.index, task) {
+        let found_meanwhile = rows::except(&row.machine.instances, &task.instances);
+        instances.extend(rows::except(&found_meanwhile, &instances));
+    }
+
     let duplicates =
         (instances.len() > 1).then(|| CloudReason::Duplicates { count: instances.len() }.into());
     open.end_task(position, TaskStatus::Changed, duplicates);
@@ -347,8 +377,9 @@ fn complete_destruction(
     Ok(())
 }
 
-/// Makes the task at `position` list its provider again later, because `job` has found nothing.
-/// This counts as a failed attempt only once the doubt has ended, so the task cannot wait forever.
+/// Makes the task at `position` list its provider again later, because `job` may have missed
+/// an instance. This counts as a failed attempt only once the doubt has ended, so the task cannot
+/// wait forever.
 fn wait_for_listing(
     tx: &mut Transaction<'_>,
     open: &mut OpenOperation,
