@@ -16,7 +16,7 @@ jobs:
     container:
       # ops/setup expects Debian 12. Tests create network namespaces and mounts, which needs
       # privileges, and they kill processes whose children an init process has to reap.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1

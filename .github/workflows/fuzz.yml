@@ -22,7 +22,7 @@ jobs:
     name: ${{ matrix.name }}
     container:
       # ops/setup expects Debian 12.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init
     env:
       SALTERN_FUZZ_DIR: /var/tmp/fuzz

@@ -27,7 +27,7 @@ jobs:
   build:
     runs-on: ubuntu-latest
     timeout-minutes: 240
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     outputs:
       artifact: ${{ steps.upload.outputs.artifact-id }}
     steps:
@@ -138,7 +138,7 @@ jobs:
     timeout-minutes: 120
     container:
       # As in ci.yml.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1

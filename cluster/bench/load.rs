@@ -183,7 +183,7 @@ pub async fn fill(bench: &Bench, mib: u64) -> anyhow::Result<Map<String, Value>>
         let remaining = Arc::clone(&remaining);
         fillers.spawn(async move {
             while remaining
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |remaining| {
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, |remaining| {
                     remaining.checked_sub(1)
                 })
                 .is_ok()

@@ -97,7 +97,7 @@ const DIRS: [&str; 6] = ["cluster", "jepsen", "minion", "ops", "pubsub", "store"
 
 /// Identifiers that are confined to certain paths, each with the path prefixes where code may use
 /// it.
-const CONFINED_IDENTIFIERS: [(&str, &[&str]); 8] = [
+const CONFINED_IDENTIFIERS: [(&str, &[&str]); 10] = [
     ("openraft", &["cluster/consensus/src/raft/", "jepsen/"]),
     ("rocksdb", &["store/src/kv/rocks.rs", "store/tests/", "jepsen/"]),
     ("zeromq", &["pubsub/src/zmq/"]),
@@ -105,8 +105,10 @@ const CONFINED_IDENTIFIERS: [(&str, &[&str]); 8] = [
     ("quinn_udp", &["pubsub/src/quic/"]),
     ("Instant::now", &["pubsub/system/src/clock.rs"]),
     ("SystemTime::now", &["pubsub/system/src/clock.rs"]),
-    // This type bypasses maud's escaping. Only the embedded stylesheet of a report needs that.
-    ("PreEscaped", &["ops/drill/src/markup.rs"]),
+    // These functions bypass maud's escaping. Only the embedded stylesheet of a report needs that.
+    ("from_already_escaped_const", &["ops/drill/src/markup.rs"]),
+    ("from_already_escaped", &["ops/drill/src/markup.rs"]),
+    ("push_already_escaped", &["ops/drill/src/markup.rs"]),
 ];
 
 /// The paths at which code other than tests may read a signed value without verifying it.
@@ -367,9 +369,11 @@ fn confined_identifiers_are_used_only_in_their_directories() {
 
 #[test]
 fn the_web_ui_cannot_bypass_escaping() {
-    let page = File::fake("cluster/web/src/jobs.rs", "//! x\nuse maud::PreEscaped;\n");
+    for name in ["from_already_escaped", "from_already_escaped_const", "push_already_escaped"] {
+        let page = File::fake("cluster/web/src/jobs.rs", &format!("//! x\n{name}(text);\n"));
 
-    assert_one_complaint(&confinement_violations(&[page]), &["web/src/jobs.rs:2", "PreEscaped"]);
+        assert_one_complaint(&confinement_violations(&[page]), &["web/src/jobs.rs:2", name]);
+    }
 }
 
 /// Returns a complaint for each crate in [`FORBIDDEN_LINKS`] that links a forbidden crate, directly

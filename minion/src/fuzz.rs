@@ -494,7 +494,7 @@ fn fuzz_agent_rules() {
         let mut minion = MinionModel::new();
         // Limit the run to 24 steps. More steps would repeat the same cases, and each step costs a
         // signature check.
-        for step in bytes.chunks_exact(2).take(24) {
+        for step in bytes.as_chunks::<2>().0.iter().take(24) {
             minion.step(&offers, step[0], step[1]);
         }
 

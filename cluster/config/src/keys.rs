@@ -16,6 +16,7 @@ use saltern_model::profile::ProfileChoice;
 use saltern_model::settings::{ConfiguredSettings, Settings};
 use saltern_pubsub::congestion::Congestion;
 use saltern_wire::Map;
+use saltern_wire::value::deserialize_yaml_value;
 use serde::Deserialize;
 use serde_json::json;
 use std::num::{NonZeroU32, NonZeroU64};
@@ -328,6 +329,7 @@ saltern_config_loader::keys! {
                 example = "{web: 'G@role:web'}",
                 change = ClusterSetting
             )]
+            #[serde(deserialize_with = "deserialize_yaml_value")]
             nodegroups: Map,
 
             /// The time between two keepalives that a master sends to its minions, in milliseconds.
@@ -766,6 +768,7 @@ saltern_config_loader::keys! {
                 example = "{trim_blocks: true}",
                 change = ClusterSetting
             )]
+            #[serde(deserialize_with = "deserialize_yaml_value")]
             jinja_env: Map,
 
             /// The options of Jinja, such as `trim_blocks`, for state and pillar files other
@@ -776,6 +779,7 @@ saltern_config_loader::keys! {
                 example = "{trim_blocks: true, lstrip_blocks: true}",
                 change = ClusterSetting
             )]
+            #[serde(deserialize_with = "deserialize_yaml_value")]
             jinja_sls_env: Map,
 
             /// Whether `trim_blocks` is on in both `jinja_env` and `jinja_sls_env`. This is a
@@ -827,6 +831,7 @@ saltern_config_loader::keys! {
                 example = "{state_output: changes, batch_safe_limit: 100}",
                 change = ClusterSetting
             )]
+            #[serde(deserialize_with = "deserialize_yaml_value")]
             cli_defaults: Map,
 
             /// The pillar environment of the minions and jobs that name none. It does not apply if
@@ -890,6 +895,7 @@ saltern_config_loader::keys! {
 
             /// Additional keys of Salt's configuration, for Python modules.
             #[key(Mapping, default = "{}", example = "{mysql.host: db.example.org}")]
+            #[serde(deserialize_with = "deserialize_yaml_value")]
             salt_options: Map,
 
             /// A directory with custom Salt modules, in the subdirectories
@@ -904,6 +910,7 @@ saltern_config_loader::keys! {
             /// Salt modules, with their arguments, that add states to a minion's top file. They
             /// need `extension_modules` or `salt_bridge`.
             #[key(Mapping, default = "{}", example = "{ext_nodes: /usr/local/bin/classify}")]
+            #[serde(deserialize_with = "deserialize_yaml_value")]
             master_tops: Map,
         }
     }
@@ -962,8 +969,10 @@ impl Schema for MasterKeys {
     }
 
     fn parse_yaml(text: &str) -> Result<Self, Box<serde_saphyr::Error>> {
-        // Like PyYAML, which Salt uses, read 0644 as an octal number and `yes` as true.
-        let options = serde_saphyr::options! { legacy_octal_numbers: true };
+        // Like PyYAML, which Salt uses, read 0644 as an octal number and `yes` as true. A template
+        // often quotes numbers and booleans.
+        let options =
+            serde_saphyr::options! { legacy_octal_numbers: true, coerce_quoted_scalars: true };
         Ok(serde_saphyr::from_str_with_options(text, options)?)
     }
 

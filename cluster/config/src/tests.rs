@@ -58,6 +58,12 @@ fn the_gateway_shares_a_port_number_only_on_another_address() {
 }
 
 #[test]
+fn numbers_and_booleans_may_be_quoted() {
+    let yaml = "salt_gateway: 'true'\nsalt_gateway_ret_port: \"4608\"\n";
+    assert_eq!(load(yaml).expect("valid").salt_gateway.expect("a gateway").ret_port, 4608);
+}
+
+#[test]
 fn remote_write_refuses_options_that_it_cannot_obey() {
     let yaml = |options: &str| format!("statistics_remote_write: {{{options}}}\n");
     let config = load(&yaml("url: 'https://a/write', token_file: /t")).expect("valid options");

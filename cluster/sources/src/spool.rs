@@ -106,7 +106,7 @@ impl<'a> SpaceAllowance<'a> {
     pub(crate) fn reserve(&self, bytes: u64) -> Result<(), ApiError> {
         let Some(share) = &self.share else { return Ok(()) };
         let add = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= share.bytes_max);
-        let reserved = share.used_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+        let reserved = share.used_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, add);
         reserved.map(drop).map_err(|_| self.out_of_space_error())
     }
 

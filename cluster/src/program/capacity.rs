@@ -16,7 +16,6 @@ use saltern_node::Node;
 use saltern_pubsub::zmq::{AvailableResources, RequiredResources};
 use saltern_wire::cast;
 use saltern_wire::master::MasterState;
-use std::convert::Infallible;
 use std::time::Duration;
 
 /// The interval between checks of whether there are more accepted minions than this master's limits
@@ -25,7 +24,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Periodically checks whether this master could serve its share of the minions if another master
 /// failed. Logs an error with the limits to raise each time a shortage begins. Never returns.
-pub(super) async fn monitor(node: &Node, minions_max: Option<u64>) -> Infallible {
+pub(super) async fn monitor(node: &Node, minions_max: Option<u64>) -> ! {
     let consensus = &node.consensus;
     let has_gateway = node.gateway.is_some();
     let mut is_reported = false;

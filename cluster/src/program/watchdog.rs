@@ -14,7 +14,6 @@
 use saltern_api::routes::Api;
 use saltern_wire::LogicalTime;
 use sd_notify::NotifyState;
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
@@ -27,9 +26,9 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(10);
 ///
 /// `sessions` is the runtime that serves the minions' sessions. This function never returns, and
 /// does nothing if systemd did not start the process.
-pub(super) async fn notify_systemd(api: &Api, sessions: Option<Handle>) -> Infallible {
+pub(super) async fn notify_systemd(api: &Api, sessions: Option<Handle>) -> ! {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     }
 
     let watchdog_timeout = sd_notify::watchdog_enabled();

@@ -2,7 +2,7 @@
 
 use crate::session::Viewer;
 use crate::{audit, plans, rollout_start, run, saved_jobs, secrets, states, tokens, undo};
-use maud::Markup;
+use maud::Html;
 use saltern_api::http::HttpError;
 use saltern_api_types::changes::JobChanges;
 use saltern_api_types::undo::UndoScope;
@@ -77,7 +77,7 @@ pub(super) fn plan(notice: &str) -> JobChanges {
     }
 }
 
-fn confirm_plan(report: &JobChanges) -> Result<Markup, HttpError> {
+fn confirm_plan(report: &JobChanges) -> Result<Html, HttpError> {
     plans::confirm_body(
         &viewer(Role::Operator),
         report,
@@ -96,7 +96,7 @@ fn saved_command(text: &str) -> SavedJob {
     }
 }
 
-fn confirm_job(role: Role, text: &str) -> Markup {
+fn confirm_job(role: Role, text: &str) -> Html {
     let form = parse(json!({"target": text, "function": text, "arguments": format!("{text}.")}));
     let preview = run::Preview { minions: vec![minion("web-1")], batch: None };
     run::confirm_body(&viewer(role), &form, &preview, [request_id(); 2])
@@ -123,7 +123,7 @@ fn audit_page(text: &str) -> AuditPage {
 
 /// Returns the name and body of each page, with `text` in every field that comes from outside.
 /// The tests of all pages check these for escaping and accessibility.
-pub(super) fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
+pub(super) fn bodies(text: &str) -> Vec<(&'static str, Html)> {
     let admin = viewer(Role::Admin);
     let command = saved_command(text);
     let fields = json!({

@@ -8,7 +8,7 @@ use crate::session::Viewer;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Operator, Query};
 use saltern_api::routes::Api;
 use saltern_api::routes::audit;
@@ -111,11 +111,7 @@ pub async fn list(
 }
 
 /// Renders the filters and one page of entries.
-pub(super) fn list_body(
-    page: &AuditPage,
-    parameters: &Parameters,
-    masters: &MasterNames,
-) -> Markup {
+pub(super) fn list_body(page: &AuditPage, parameters: &Parameters, masters: &MasterNames) -> Html {
     let mut choices = vec![("", "any")];
     choices.extend(masters.iter().map(|(id, name)| (id.as_str(), name.as_str())));
 
@@ -154,7 +150,7 @@ pub(super) fn list_body(
 }
 
 /// Renders one entry. On a narrow screen, the action's cell stands in for the time and the actor.
-fn entry_row(entry: &AuditEntry, masters: &MasterNames) -> Markup {
+fn entry_row(entry: &AuditEntry, masters: &MasterNames) -> Html {
     let via = entry.via.0.to_string();
 
     html! {

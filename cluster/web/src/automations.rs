@@ -11,7 +11,7 @@ use crate::session::Viewer;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Operator};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, automation};
@@ -25,7 +25,7 @@ use saltern_wire::LogicalTime;
 use std::sync::Arc;
 
 /// A function that renders the automations of one kind among all automations.
-type Body = fn(&[AutomationView], LogicalTime) -> Markup;
+type Body = fn(&[AutomationView], LogicalTime) -> Html;
 
 /// Serves `GET /ui/schedules`. Fails if the user may not read all minions.
 pub async fn schedules(
@@ -86,7 +86,7 @@ pub(super) async fn respond(
 }
 
 /// Renders the table of the cluster's schedules.
-pub(super) fn schedules_body(automations: &[AutomationView], now: LogicalTime) -> Markup {
+pub(super) fn schedules_body(automations: &[AutomationView], now: LogicalTime) -> Html {
     if automations.iter().all(|view| view.schedule().is_none()) {
         return none_defined("The cluster has no schedules.");
     }
@@ -111,7 +111,7 @@ pub(super) fn schedules_body(automations: &[AutomationView], now: LogicalTime) -
 }
 
 /// Renders the table of the maintenance windows.
-fn windows_body(automations: &[AutomationView], _: LogicalTime) -> Markup {
+fn windows_body(automations: &[AutomationView], _: LogicalTime) -> Html {
     let windows: Vec<_> = automations.iter().filter_map(AutomationView::as_window).collect();
     if windows.is_empty() {
         return none_defined("There are no maintenance windows.");
@@ -134,7 +134,7 @@ fn windows_body(automations: &[AutomationView], _: LogicalTime) -> Markup {
 }
 
 /// Renders the table of the returners.
-pub(super) fn returners_body(automations: &[AutomationView], now: LogicalTime) -> Markup {
+pub(super) fn returners_body(automations: &[AutomationView], now: LogicalTime) -> Html {
     if automations.iter().all(|view| view.returner().is_none()) {
         return none_defined("There are no returners.");
     }
@@ -160,7 +160,7 @@ pub(super) fn returners_body(automations: &[AutomationView], now: LogicalTime) -
 }
 
 /// Renders the table of the calls that minions may make.
-pub(super) fn peers_body(automations: &[AutomationView], now: LogicalTime) -> Markup {
+pub(super) fn peers_body(automations: &[AutomationView], now: LogicalTime) -> Html {
     let found = automations.iter().find_map(|view| Some((view, view.peers()?)));
     let Some((view, peers)) = found else {
         return none_defined("No minion may make peer calls.");
@@ -183,7 +183,7 @@ pub(super) fn peers_body(automations: &[AutomationView], now: LogicalTime) -> Ma
 }
 
 /// Renders the table of a schedule's runs and skipped occurrences.
-pub(super) fn runs_table(records: &[ReactionRecord], now: LogicalTime) -> Markup {
+pub(super) fn runs_table(records: &[ReactionRecord], now: LogicalTime) -> Html {
     let rows = html! {
         @for record in records {
             tr {
@@ -197,7 +197,7 @@ pub(super) fn runs_table(records: &[ReactionRecord], now: LogicalTime) -> Markup
 }
 
 /// Renders the outcome of a schedule's run, in which the id of its job is a link.
-fn run_outcome(record: &ReactionRecord) -> Markup {
+fn run_outcome(record: &ReactionRecord) -> Html {
     let text = run_outcome_text(record);
     for action in &record.actions {
         if let ActionOutcome::Opened(jid) = &action.outcome
@@ -210,7 +210,7 @@ fn run_outcome(record: &ReactionRecord) -> Markup {
 }
 
 /// Renders `sentence`, which says that a list is empty, and how to add to the list.
-pub(super) fn none_defined(sentence: &str) -> Markup {
+pub(super) fn none_defined(sentence: &str) -> Html {
     html! {
         p class="empty" {
             (sentence) " To change that, use " code { "saltern automation push" } "."

@@ -5,7 +5,7 @@
 //! value. With it, the legend follows the pointer and the arrow keys, and dragging over a
 //! graph zooms into that period.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api_types::statistics::{Graph, Line, Mark, MarkKind, Unit};
 use saltern_charts::{Grid, Plot, PlottedMark, Point, Segment, format_time, format_value};
 use saltern_wire::LogicalTime;
@@ -20,7 +20,7 @@ const SPARKLINE_GRID: Grid = Grid { width: 101, height: 41, time_ticks_max: 1, v
 const COLOURS: usize = 8;
 
 /// Renders `graphs` side by side, each with the same `marks`, and explains the marks.
-pub fn chart_grid(graphs: &[Graph], marks: &[Mark]) -> Markup {
+pub fn chart_grid(graphs: &[Graph], marks: &[Mark]) -> Html {
     let kinds = [MarkKind::StateRun, MarkKind::FailedStateRun, MarkKind::Drill];
     let used_kinds = kinds.into_iter().filter(|kind| marks.iter().any(|mark| mark.kind == *kind));
 
@@ -44,7 +44,7 @@ pub fn chart_grid(graphs: &[Graph], marks: &[Mark]) -> Markup {
 }
 
 /// Renders one graph with its title, its axes, `marks` and a legend.
-pub fn chart(graph: &Graph, marks: &[Mark]) -> Markup {
+pub fn chart(graph: &Graph, marks: &[Mark]) -> Html {
     let plot = Plot::new(graph, marks, GRID);
     let count = graph.lines.iter().map(|line| line.values.len()).max().unwrap_or(0);
     let start_ms = graph.start.unix_micros() / 1000;
@@ -80,7 +80,7 @@ pub fn chart(graph: &Graph, marks: &[Mark]) -> Markup {
 
 /// Renders `values` as a small graph without axes. `ceiling` is the highest possible value, and
 /// `label` describes the graph to screen readers.
-pub fn sparkline(values: &[Option<f64>], ceiling: Option<f64>, label: &str) -> Markup {
+pub fn sparkline(values: &[Option<f64>], ceiling: Option<f64>, label: &str) -> Html {
     let graph = Graph {
         name: String::new(),
         title: String::new(),
@@ -105,7 +105,7 @@ pub fn sparkline(values: &[Option<f64>], ceiling: Option<f64>, label: &str) -> M
     }
 }
 
-fn axes(plot: &Plot<'_>) -> Markup {
+fn axes(plot: &Plot<'_>) -> Html {
     html! {
         @for tick in &plot.value_ticks {
             @let y = percent(tick.position);
@@ -120,7 +120,7 @@ fn axes(plot: &Plot<'_>) -> Markup {
     }
 }
 
-fn lines(plot: &Plot<'_>, is_stacked: bool) -> Markup {
+fn lines(plot: &Plot<'_>, is_stacked: bool) -> Html {
     let is_filled = is_stacked || plot.lines.len() == 1;
 
     html! {
@@ -136,7 +136,7 @@ fn lines(plot: &Plot<'_>, is_stacked: bool) -> Markup {
     }
 }
 
-fn mark_line(plotted: &PlottedMark<'_>) -> Markup {
+fn mark_line(plotted: &PlottedMark<'_>) -> Html {
     let x = percent(plotted.x);
     let mark = plotted.mark;
 
@@ -148,7 +148,7 @@ fn mark_line(plotted: &PlottedMark<'_>) -> Markup {
 }
 
 /// Renders a line's name and newest value. All of its values are attached for the script.
-fn legend_entry(number: usize, line: &Line, unit: Unit) -> Markup {
+fn legend_entry(number: usize, line: &Line, unit: Unit) -> Html {
     let text = |value: &Option<f64>| value.map(|value| format_value(value, unit));
     let texts: Vec<String> = line.values.iter().map(|v| text(v).unwrap_or_default()).collect();
     let newest = texts.iter().rfind(|text| !text.is_empty()).map_or("–", String::as_str);

@@ -2,7 +2,7 @@
 
 use crate::html::Path;
 use crate::session::{FORM_KEY, Viewer};
-use maud::{Markup, Render, html};
+use maud::{Html, ToHtml, html};
 use saltern_api_types::Coverage;
 use saltern_api_types::reactor::{AutomationView, is_failing};
 use saltern_model::automation::AutomationId;
@@ -22,7 +22,7 @@ pub const WIDE_COLUMN: char = '~';
 ///
 /// The web UI's JavaScript fetches the page again and replaces the section with the one of the same
 /// `id`. All HTML is therefore rendered on the master.
-pub fn live_section(id: &'static str, content: Markup) -> Markup {
+pub fn live_section(id: &'static str, content: Html) -> Html {
     html! {
         section id=(id) data-live="" { (content) }
     }
@@ -32,7 +32,7 @@ pub fn live_section(id: &'static str, content: Markup) -> Markup {
 ///
 /// A column whose name starts with `~` is hidden on narrow screens. Its cells in `rows` must have
 /// the class `wide`.
-pub fn table(caption: &str, columns: &[&str], rows: Markup) -> Markup {
+pub fn table(caption: &str, columns: &[&str], rows: Html) -> Html {
     let headings = html! {
         @for column in columns {
             @if let Some(name) = column.strip_prefix(WIDE_COLUMN) {
@@ -46,7 +46,7 @@ pub fn table(caption: &str, columns: &[&str], rows: Markup) -> Markup {
 }
 
 /// Renders a [`table`] whose `headings` are `th` elements with more than a name.
-pub fn table_with_headings(caption: &str, headings: Markup, rows: Markup) -> Markup {
+pub fn table_with_headings(caption: &str, headings: Html, rows: Html) -> Html {
     html! {
         div class="scroll" role="region" aria-label=(caption) tabindex="0" {
             table {
@@ -63,14 +63,14 @@ pub fn table_with_headings(caption: &str, headings: Markup, rows: Markup) -> Mar
 ///
 /// That element is beside the `details` and not inside it, because a wide screen has to show it
 /// whether or not the switch is open.
-pub fn narrow_switch(label: &str, controlled: &'static str) -> Markup {
+pub fn narrow_switch(label: &str, controlled: &'static str) -> Html {
     html! {
         details class="narrow-switch" { summary aria-controls=(controlled) { (label) } }
     }
 }
 
 /// Renders one entry of a description list (`dl`).
-pub fn fact(term: &str, description: impl Render) -> Markup {
+pub fn fact(term: &str, description: impl ToHtml) -> Html {
     html! {
         div {
             dt { (term) }
@@ -80,7 +80,7 @@ pub fn fact(term: &str, description: impl Render) -> Markup {
 }
 
 /// Renders `text` in a `code` element.
-pub fn code(text: impl Display) -> Markup {
+pub fn code(text: impl Display) -> Html {
     html! { code { (text) } }
 }
 
@@ -113,7 +113,7 @@ impl Tone {
 }
 
 /// Renders a status as a label with a symbol, so that colour is never the only signal.
-pub fn badge(tone: Tone, label: impl Display) -> Markup {
+pub fn badge(tone: Tone, label: impl Display) -> Html {
     let symbol = match tone {
         Tone::Good => "✓",
         Tone::Busy => "…",
@@ -132,14 +132,14 @@ pub fn badge(tone: Tone, label: impl Display) -> Markup {
 /// Renders a warning that some masters did not report which minions are connected to them.
 ///
 /// Returns `None` if all masters reported, or if `coverage` is `None`.
-pub fn coverage_warning(coverage: Option<Coverage>) -> Option<Markup> {
+pub fn coverage_warning(coverage: Option<Coverage>) -> Option<Html> {
     let coverage = coverage.filter(|coverage| !coverage.is_complete())?;
     let masters = plural(coverage.masters_all, "master");
     Some(badge(Tone::Warn, format!("incomplete: {} of {masters} reported", coverage.masters_heard)))
 }
 
 /// Renders a time to the second. The tooltip shows the full precision.
-pub fn timestamp(time: LogicalTime) -> Markup {
+pub fn timestamp(time: LogicalTime) -> Html {
     let precise = time.to_string();
     let to_the_second = precise.get(.."YYYY-MM-DDThh:mm:ss".len()).unwrap_or(&precise);
 
@@ -149,12 +149,12 @@ pub fn timestamp(time: LogicalTime) -> Markup {
 }
 
 /// Renders a time that is given in milliseconds since 1970, like [`timestamp`].
-pub fn timestamp_of_millis(unix_ms: u64) -> Markup {
+pub fn timestamp_of_millis(unix_ms: u64) -> Html {
     timestamp(LogicalTime::from_unix_micros(unix_ms.saturating_mul(1000)))
 }
 
 /// Renders a time, followed by how long before `now` it was.
-pub fn timestamp_with_age(time: LogicalTime, now: LogicalTime) -> Markup {
+pub fn timestamp_with_age(time: LogicalTime, now: LogicalTime) -> Html {
     html! {
         (timestamp(time)) " " span class="ago" { (human(now.since(time))) " ago" }
     }
@@ -191,17 +191,17 @@ pub fn revision_path(tree: TreeKind, name: &Environment, at: impl Display) -> Pa
 }
 
 /// Renders a job's id as a link to its page.
-pub fn job_link(jid: JobId) -> Markup {
+pub fn job_link(jid: JobId) -> Html {
     html! { a class="nowrap" href=(job_path(jid)) { (jid) } }
 }
 
 /// Renders a minion's id as a link to its page.
-pub fn minion_link(minion: &MinionId) -> Markup {
+pub fn minion_link(minion: &MinionId) -> Html {
     html! { a href=(minion_path(minion)) { (minion) } }
 }
 
 /// Renders a minion's id as a link to its result in the job `jid`.
-pub fn result_link(jid: JobId, minion: &MinionId) -> Markup {
+pub fn result_link(jid: JobId, minion: &MinionId) -> Html {
     html! { a href=(job_path(jid).segment(minion)) { (minion) } }
 }
 
@@ -211,12 +211,12 @@ pub fn automation_path(id: &AutomationId) -> Path {
 }
 
 /// Renders an automation's name as a link to its page.
-pub fn automation_link(id: &AutomationId) -> Markup {
+pub fn automation_link(id: &AutomationId) -> Html {
     html! { a href=(automation_path(id)) { (id) } }
 }
 
 /// Renders the state of an automation, and whether it is failing or behind.
-pub fn state_badges(view: &AutomationView, now: LogicalTime) -> Markup {
+pub fn state_badges(view: &AutomationView, now: LogicalTime) -> Html {
     let schedule = view.status.schedule.as_ref();
     let tone =
         if view.automation.paused.is_some() || schedule.is_some_and(|schedule| schedule.is_ahead) {
@@ -245,7 +245,7 @@ pub fn state_badges(view: &AutomationView, now: LogicalTime) -> Markup {
 }
 
 /// Renders an event's id as a link to its page.
-pub fn event_link(event: Cursor) -> Markup {
+pub fn event_link(event: Cursor) -> Html {
     html! { a href=(Path::new("/ui/events").segment(event)) { (event) } }
 }
 
@@ -270,7 +270,7 @@ pub fn step_anchor(name: &str) -> String {
 
 /// Renders the rule, schedule, orchestration, rollout or operation on machines of `cause` as a link
 /// to its page.
-pub fn subject_link(cause: &Cause) -> Markup {
+pub fn subject_link(cause: &Cause) -> Html {
     if let Some(jid) = cause.rule.runner() {
         return html! { a href=(machine_operation_path(jid)) { (cause.subject()) } };
     }
@@ -282,7 +282,7 @@ pub fn subject_link(cause: &Cause) -> Markup {
 
 /// Renders the cause of something, with links: a rule and its event, a schedule and its due time,
 /// or an orchestration or a rollout and its step.
-pub fn cause_links(cause: &Cause) -> Markup {
+pub fn cause_links(cause: &Cause) -> Html {
     if cause.rule.runner().is_some() {
         return subject_link(cause);
     }
@@ -309,7 +309,7 @@ pub fn cause_links(cause: &Cause) -> Markup {
 }
 
 /// Renders a form control below its label. `id` must be the id of `control`.
-pub fn labelled(id: &'static str, label: &str, control: Markup) -> Markup {
+pub fn labelled(id: &'static str, label: &str, control: Html) -> Html {
     html! {
         p class="field" {
             label for=(id) { (label) }
@@ -324,7 +324,7 @@ pub fn select_field(
     label: &str,
     options: &[(&str, &str)],
     selected: &str,
-) -> Markup {
+) -> Html {
     let control = html! {
         select name=(name) id=(name) {
             @for &(value, text) in options {
@@ -336,7 +336,7 @@ pub fn select_field(
 }
 
 /// Renders an optional, labelled input for a glob over minion ids.
-pub fn glob_field(name: &'static str, label: &str, value: &str, placeholder: &str) -> Markup {
+pub fn glob_field(name: &'static str, label: &str, value: &str, placeholder: &str) -> Html {
     let control = html! {
         input name=(name) id=(name) value=(value) placeholder=(placeholder)
             spellcheck="false" autocapitalize="off";
@@ -345,7 +345,7 @@ pub fn glob_field(name: &'static str, label: &str, value: &str, placeholder: &st
 }
 
 /// Renders the optional input `target`, whose value [`compound_target`] reads.
-pub fn target_field(value: &str) -> Markup {
+pub fn target_field(value: &str) -> Html {
     glob_field("target", "Target", value, "web-* and G@os:Debian")
 }
 
@@ -357,11 +357,11 @@ pub fn compound_target(text: &str) -> Option<Target> {
 }
 
 /// Renders a hidden form field.
-pub fn hidden_field(name: &'static str, value: impl Display) -> Markup {
+pub fn hidden_field(name: &'static str, value: impl Display) -> Html {
     html! { input type="hidden" name=(name) value=(value); }
 }
 
 /// Renders the session's CSRF token as a hidden field. A POST without this field is rejected.
-pub fn form_key_field(viewer: &Viewer) -> Markup {
+pub fn form_key_field(viewer: &Viewer) -> Html {
     hidden_field(FORM_KEY, &viewer.form_key)
 }

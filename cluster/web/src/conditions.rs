@@ -6,7 +6,7 @@ use crate::html::Path;
 use crate::notices::prose;
 use crate::packages::packages_link;
 use crate::text::NO_VALUE;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api_types::Presence;
 use saltern_api_types::minion::{Condition, MinionView};
 use saltern_api_types::statistics::{CheckStatus, DISK_WARNING_PERCENT, FailingCheck};
@@ -37,7 +37,7 @@ pub(super) fn condition_tone(condition: Condition) -> Tone {
 }
 
 /// Renders a badge for each condition of `minion`.
-pub(super) fn condition_badges(minion: &MinionView) -> Markup {
+pub(super) fn condition_badges(minion: &MinionView) -> Html {
     html! {
         @for condition in &minion.conditions {
             (badge(condition_tone(*condition), condition.label())) " "
@@ -51,7 +51,7 @@ pub(super) fn condition_reason(
     minion: &MinionView,
     condition: Condition,
     now: LogicalTime,
-) -> Markup {
+) -> Html {
     html! {
         @match condition {
             Condition::Undone => {
@@ -112,12 +112,12 @@ pub(super) fn condition_reason(
 }
 
 /// Renders `text` as a link to the results of the state runs of `minion`.
-fn states_link(minion: &MinionId, text: &str) -> Markup {
+fn states_link(minion: &MinionId, text: &str) -> Html {
     html! { a href=(minion_path(minion).segment("states")) { (text) } }
 }
 
 /// Renders the result of a state run. Only a run that failed or made changes stands out.
-pub(super) fn run_badge(run: &StateRun) -> Markup {
+pub(super) fn run_badge(run: &StateRun) -> Html {
     let tone = match (run.success, run.changed) {
         (false, _) => Tone::Bad,
         (true, 0) => Tone::Plain,
@@ -127,7 +127,7 @@ pub(super) fn run_badge(run: &StateRun) -> Markup {
 }
 
 /// Renders the result and the age of the last state run of `minion`, with a link to its details.
-pub(super) fn last_run(minion: &MinionView, now: LogicalTime) -> Markup {
+pub(super) fn last_run(minion: &MinionView, now: LogicalTime) -> Html {
     let Some(run) = &minion.last_run else {
         return html! { span class="soft" { "none yet" } };
     };
@@ -140,12 +140,12 @@ pub(super) fn last_run(minion: &MinionView, now: LogicalTime) -> Markup {
 }
 
 /// Renders how long before `now` the `time` was. The tooltip shows the time itself.
-pub(super) fn age(time: LogicalTime, now: LogicalTime) -> Markup {
+pub(super) fn age(time: LogicalTime, now: LogicalTime) -> Html {
     html! { time datetime=(time) title=(time) { (human(now.since(time))) " ago" } }
 }
 
 /// Renders the labels of a minion, each as `name=value`.
-pub(super) fn label_list(labels: &Labels) -> Markup {
+pub(super) fn label_list(labels: &Labels) -> Html {
     html! {
         @if labels.is_empty() { span class="soft" { (NO_VALUE) } }
         @for (name, value) in labels { span class="label" { (name) "=" (value) } " " }
@@ -153,7 +153,7 @@ pub(super) fn label_list(labels: &Labels) -> Markup {
 }
 
 /// Renders a Nagios check that does not report OK.
-pub(super) fn check_badge(check: &FailingCheck) -> Markup {
+pub(super) fn check_badge(check: &FailingCheck) -> Html {
     let tone = match check.status {
         CheckStatus::Critical => Tone::Bad,
         CheckStatus::Warning | CheckStatus::Unknown => Tone::Warn,
@@ -162,13 +162,13 @@ pub(super) fn check_badge(check: &FailingCheck) -> Markup {
 }
 
 /// Renders a share from 0 to 100 as a bar and as a number.
-pub(super) fn percent_gauge(percent: f64) -> Markup {
+pub(super) fn percent_gauge(percent: f64) -> Html {
     gauge(percent, &format!("{percent:.0} %"))
 }
 
 /// Renders a bar that is filled to `percent`, followed by `text`. The text must state the figure,
 /// because screen readers skip the bar.
-pub(super) fn gauge(percent: f64, text: &str) -> Markup {
+pub(super) fn gauge(percent: f64, text: &str) -> Html {
     let class = if percent >= DISK_WARNING_PERCENT {
         Some("full")
     } else {

@@ -13,7 +13,7 @@ use crate::text::NO_VALUE;
 use crate::titles::capitalised;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, PathPart};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, drill_reports};
@@ -48,7 +48,7 @@ pub async fn list(
 }
 
 /// Renders the list of the reports of fault-injection drills that this master has received.
-pub(super) fn list_body(reports: &[ReportSummary]) -> Markup {
+pub(super) fn list_body(reports: &[ReportSummary]) -> Html {
     let columns = ["Report", "Scenario", "Verdict", "Started"];
 
     html! {
@@ -66,7 +66,7 @@ pub(super) fn list_body(reports: &[ReportSummary]) -> Markup {
     }
 }
 
-fn report_row(report: &ReportSummary) -> Markup {
+fn report_row(report: &ReportSummary) -> Html {
     let path = Path::new("/ui/drills").segment(&report.name);
 
     html! {
@@ -79,7 +79,7 @@ fn report_row(report: &ReportSummary) -> Markup {
     }
 }
 
-fn verdict_badge(verdict: Option<&str>) -> Markup {
+fn verdict_badge(verdict: Option<&str>) -> Html {
     let Some(verdict) = verdict else { return badge(Tone::Plain, "unknown") };
 
     let tone = match verdict.to_ascii_lowercase().replace('_', " ").as_str() {
@@ -109,7 +109,7 @@ pub async fn show(
 
 /// Renders the JSON report of a drill (a fault-injection exercise): the summary, the remaining
 /// scalars, and a section for each nested value.
-pub(super) fn show_body(report: &Value) -> Markup {
+pub(super) fn show_body(report: &Value) -> Html {
     let Value::Object(fields) = report else { return json::full(report) };
 
     // Sort out the fields that the summary does not show.
@@ -152,7 +152,7 @@ fn field_label(name: &str) -> String {
 }
 
 /// Renders the value of the field `name`. A field of the report itself has `depth` 1.
-fn render_field(name: &str, value: &Value, depth: usize) -> Markup {
+fn render_field(name: &str, value: &Value, depth: usize) -> Html {
     if depth > DEPTH_MAX {
         return json::preview(value);
     }
@@ -165,7 +165,7 @@ fn render_field(name: &str, value: &Value, depth: usize) -> Markup {
 }
 
 /// Renders an object as a description list.
-fn render_object(fields: &Map, depth: usize) -> Markup {
+fn render_object(fields: &Map, depth: usize) -> Html {
     html! {
         dl class="facts small" {
             @for (name, value) in fields {
@@ -176,7 +176,7 @@ fn render_object(fields: &Map, depth: usize) -> Markup {
 }
 
 /// Renders an array as a table if its first item is an object with fields, and otherwise as a list.
-fn render_array(name: &str, items: &[Value]) -> Markup {
+fn render_array(name: &str, items: &[Value]) -> Html {
     let shown = &items[..items.len().min(ROWS_MAX)];
     let omitted = items.len() - shown.len();
     let first_object = shown.first().and_then(Value::as_object).filter(|first| !first.is_empty());
@@ -196,7 +196,7 @@ fn render_array(name: &str, items: &[Value]) -> Markup {
 }
 
 /// Renders `items` as a table that has a column for each field of `first`.
-fn object_table(name: &str, first: &Map, items: &[Value]) -> Markup {
+fn object_table(name: &str, first: &Map, items: &[Value]) -> Html {
     // A field's name must not be able to hide its column on narrow screens.
     let labels: Vec<String> =
         first.keys().map(|key| field_label(key.trim_start_matches(WIDE_COLUMN))).collect();

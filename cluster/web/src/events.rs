@@ -10,7 +10,7 @@ use crate::session::Viewer;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Operator, Query};
 use saltern_api::routes::Api;
 use saltern_api::routes::event_history;
@@ -69,7 +69,7 @@ pub async fn show(
 }
 
 /// Renders the form that searches past events by the glob `tags`, and one page of its results.
-fn past_events(tags: &str, history: &EventHistory) -> Markup {
+fn past_events(tags: &str, history: &EventHistory) -> Html {
     let rows = html! {
         @for event in &history.events {
             tr {
@@ -102,7 +102,7 @@ fn past_events(tags: &str, history: &EventHistory) -> Markup {
 
 /// Renders the live events: a filter for tags and an empty table, which the browser's script fills
 /// from the event stream.
-fn live_events() -> Markup {
+fn live_events() -> Html {
     let tag_filter = html! {
         input id="tag" placeholder="salt/job" spellcheck="false" autocapitalize="off";
     };

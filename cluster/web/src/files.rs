@@ -11,7 +11,7 @@ use crate::session::Viewer;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Operator, Query};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, revisions};
@@ -107,7 +107,7 @@ pub async fn show(
 }
 
 /// Renders all environments, each with its current revision.
-fn overview(environments: &[EnvironmentRecord], replicas: &Replicas) -> Markup {
+fn overview(environments: &[EnvironmentRecord], replicas: &Replicas) -> Html {
     if environments.is_empty() {
         return html! {
             p class="empty" {
@@ -146,7 +146,7 @@ fn overview(environments: &[EnvironmentRecord], replicas: &Replicas) -> Markup {
 }
 
 /// Renders the minion binaries that `records` hold, newest first, or nothing if there are none.
-fn binaries_table(mut records: Vec<EnvironmentRecord>, replicas: &Replicas) -> Markup {
+fn binaries_table(mut records: Vec<EnvironmentRecord>, replicas: &Replicas) -> Html {
     if records.is_empty() {
         return html! {};
     }
@@ -174,7 +174,7 @@ fn environment_details(
     environment: &EnvironmentRecord,
     summaries: &[RevisionSummary],
     replicas: &Replicas,
-) -> Markup {
+) -> Html {
     let source_columns = ["Source", "Kind", "Commit", "~Watched by"];
     let revision_columns = [
         "Revision",
@@ -240,7 +240,7 @@ fn environment_details(
 }
 
 /// Renders a warning if the environment is frozen.
-fn freeze_warning(record: &EnvironmentRecord) -> Markup {
+fn freeze_warning(record: &EnvironmentRecord) -> Html {
     html! {
         @if let Some(notice) = record.freeze_notice() {
             p class="alert warn" { (prose(notice)) " " a href="/ui/freezes" { "Show the freeze" } }
@@ -249,7 +249,7 @@ fn freeze_warning(record: &EnvironmentRecord) -> Markup {
 }
 
 /// Renders a note if a staged revision of the environment waits for its promotion.
-fn staged_note(record: &EnvironmentRecord) -> Markup {
+fn staged_note(record: &EnvironmentRecord) -> Html {
     let Some(newest) = record.staged.first() else { return html! {} };
     let staged = StagedRevision::of(record.tree, &record.name, newest);
     let path = revision_path(record.tree, &record.name, newest.version);
@@ -261,7 +261,7 @@ fn staged_note(record: &EnvironmentRecord) -> Markup {
     }
 }
 
-fn source_row(source: &Source) -> Markup {
+fn source_row(source: &Source) -> Html {
     html! {
         tr {
             th scope="row" { (source.name) }
@@ -277,12 +277,12 @@ fn source_row(source: &Source) -> Markup {
 }
 
 /// Renders an abbreviated commit id. The tooltip shows the full id.
-fn commit_id(commit: ObjectId) -> Markup {
+fn commit_id(commit: ObjectId) -> Html {
     html! { code title=(commit) { (commit.short()) } }
 }
 
 /// Renders four cells for a revision: the masters that have it, its subject, author and time.
-fn revision_cells(tree: TreeKind, revision: &FileRevision, replicas: &Replicas) -> Markup {
+fn revision_cells(tree: TreeKind, revision: &FileRevision, replicas: &Replicas) -> Html {
     let replica_badge =
         |master: &MasterRecord| match replicas.survey.holds(master.id, tree, revision.commit) {
             Some(true) => badge(Tone::Good, &master.name),

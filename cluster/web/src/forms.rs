@@ -9,7 +9,7 @@ use crate::notices::prose;
 use crate::session::Viewer;
 use axum::http::StatusCode;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::HttpError;
 use saltern_api::routes::Api;
 use saltern_api_types::ApiErrorCode;
@@ -78,7 +78,7 @@ impl TargetFields {
     }
 
     /// Renders the controls. The delimiter is rarely needed, so it appears only if it is set.
-    pub fn controls(&self) -> Markup {
+    pub fn controls(&self) -> Html {
         let kinds = TARGET_KINDS.map(|(value, label, _)| (value, label));
         html! {
             (select_field("kind", "Target type", &kinds, &self.kind))
@@ -90,7 +90,7 @@ impl TargetFields {
     }
 
     /// Renders the target for a description list.
-    pub fn fact(&self) -> Markup {
+    pub fn fact(&self) -> Html {
         html! {
             (fact("Target", target_code(&self.target)))
             @if !self.kind.is_empty() { (fact("Target type", &self.kind)) }
@@ -147,7 +147,7 @@ impl BatchFields {
     }
 
     /// Renders the controls.
-    pub fn controls(&self) -> Markup {
+    pub fn controls(&self) -> Html {
         html! {
             div class="row" {
                 (text_field("batch", "Batch size, such as 5 or 10%", &self.batch, "all at once"))
@@ -223,7 +223,7 @@ pub fn correctable(error: HttpError) -> Result<HttpError, HttpError> {
 }
 
 /// Renders the reason why a form was rejected, if it was.
-pub fn problem_alert(problem: Option<&HttpError>) -> Markup {
+pub fn problem_alert(problem: Option<&HttpError>) -> Html {
     html! {
         @if let Some(HttpError(error)) = problem {
             p class="alert bad" role="alert" { (prose(&error.message)) }
@@ -246,7 +246,7 @@ pub fn new_request_id(api: &Api) -> RequestId {
 }
 
 /// Renders the hidden fields that every change needs: the CSRF token and the request id.
-pub fn change_fields(viewer: &Viewer, request_id: RequestId) -> Markup {
+pub fn change_fields(viewer: &Viewer, request_id: RequestId) -> Html {
     html! {
         (form_key_field(viewer))
         (hidden_field("request", request_id))
@@ -254,7 +254,7 @@ pub fn change_fields(viewer: &Viewer, request_id: RequestId) -> Markup {
 }
 
 /// Renders those of `fields` that have a value as hidden fields.
-pub fn hidden_fields(fields: &[Field<'_>]) -> Markup {
+pub fn hidden_fields(fields: &[Field<'_>]) -> Html {
     html! {
         @for &(name, value) in fields {
             @if !value.is_empty() { (hidden_field(name, value)) }
@@ -263,12 +263,12 @@ pub fn hidden_fields(fields: &[Field<'_>]) -> Markup {
 }
 
 /// Renders an optional, labelled text input.
-pub fn text_field(name: &'static str, label: &str, value: &str, placeholder: &str) -> Markup {
+pub fn text_field(name: &'static str, label: &str, value: &str, placeholder: &str) -> Html {
     super::components::glob_field(name, label, value, placeholder)
 }
 
 /// Renders a labelled text input that must be filled in.
-pub fn required_field(name: &'static str, label: &str, value: &str, placeholder: &str) -> Markup {
+pub fn required_field(name: &'static str, label: &str, value: &str, placeholder: &str) -> Html {
     let control = html! {
         input name=(name) id=(name) value=(value) placeholder=(placeholder) required
             spellcheck="false" autocapitalize="off";
@@ -277,7 +277,7 @@ pub fn required_field(name: &'static str, label: &str, value: &str, placeholder:
 }
 
 /// Renders a labelled input for several lines, with a height of `rows` lines.
-pub fn lines_field(name: &'static str, label: &str, value: &str, rows: u8) -> Markup {
+pub fn lines_field(name: &'static str, label: &str, value: &str, rows: u8) -> Html {
     let control = html! {
         textarea name=(name) id=(name) rows=(rows) spellcheck="false" autocapitalize="off" {
             // Browsers drop a line break right after `<textarea>`. This one protects the user's.
@@ -288,7 +288,7 @@ pub fn lines_field(name: &'static str, label: &str, value: &str, rows: u8) -> Ma
 }
 
 /// Renders a labelled checkbox, which is ticked if `value` is [`CHECKED`].
-pub fn checkbox(name: &'static str, label: &str, value: &str) -> Markup {
+pub fn checkbox(name: &'static str, label: &str, value: &str) -> Html {
     html! {
         p class="field switch" {
             input type="checkbox" name=(name) id=(name) value=(CHECKED) checked[value == CHECKED];

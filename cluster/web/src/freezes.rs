@@ -14,7 +14,7 @@ use crate::session::{PostedForm, Viewer, redirect};
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, JsonBody, Operator, Query};
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::files::MayPush;
@@ -217,7 +217,7 @@ fn confirmation(
     name: &str,
     consequences: &str,
     path: &'static str,
-    fields: Markup,
+    fields: Html,
 ) -> Response {
     let body = html! {
         p { (consequences) }
@@ -257,7 +257,7 @@ fn lift_path(viewer: &Viewer, scope: &FreezeScope) -> Option<Path> {
 }
 
 /// Renders the obstacles other than freezes, and the checks that were not made.
-fn obstacles_section(report: &ObstacleReport) -> Markup {
+fn obstacles_section(report: &ObstacleReport) -> Html {
     let rows = html! {
         @for obstacle in &report.obstacles {
             tr {
@@ -293,7 +293,7 @@ fn obstacles_section(report: &ObstacleReport) -> Markup {
     }
 }
 
-fn freezes_table(viewer: &Viewer, freezes: &[FreezeView], now: LogicalTime) -> Markup {
+fn freezes_table(viewer: &Viewer, freezes: &[FreezeView], now: LogicalTime) -> Html {
     if freezes.is_empty() {
         return html! { p class="empty" { "Nothing is frozen." } };
     }
@@ -330,7 +330,7 @@ fn freezes_table(viewer: &Viewer, freezes: &[FreezeView], now: LogicalTime) -> M
 }
 
 /// Renders what a freeze covers, with links to its minions or to its environment.
-fn scope_links(view: &FreezeView) -> Markup {
+fn scope_links(view: &FreezeView) -> Html {
     match &view.scope {
         FreezeScope::Minions => minion_list(&view.minions),
         FreezeScope::Environment { tree, name } => {
@@ -345,7 +345,7 @@ fn freeze_form(
     target: &Parameters,
     kind: TargetKind,
     request_id: RequestId,
-) -> Markup {
+) -> Html {
     let reason = html! { input name="reason" id="reason" required maxlength=(REASON_BYTES_MAX); };
     let kinds = [("all", "all state runs"), ("automatic", "only automatic runs")];
     html! {
@@ -369,7 +369,7 @@ fn unfreeze_form(
     target: &Parameters,
     kind: TargetKind,
     request_id: RequestId,
-) -> Markup {
+) -> Html {
     let owners = [("own", "only mine"), ("all", "those of all operators")];
     html! {
         h2 id="unfreeze" { "Unfreeze minions" }
@@ -386,7 +386,7 @@ fn unfreeze_form(
 }
 
 /// Renders the input for the target in `parameters`, which is of `kind`.
-fn target_field(id: &'static str, parameters: &Parameters, kind: TargetKind) -> Markup {
+fn target_field(id: &'static str, parameters: &Parameters, kind: TargetKind) -> Html {
     let label = if kind == TargetKind::Glob {
         "Minion id or glob".to_owned()
     } else {

@@ -5,7 +5,7 @@
 
 use crate::html::Path;
 use crate::job_form::has_dry_run;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_reference::Kind;
 use saltern_wire::catalog;
 
@@ -19,7 +19,7 @@ enum Block {
 }
 
 /// Renders the names of the built-in functions, which the browser suggests while the user types.
-pub fn suggestions() -> Markup {
+pub fn suggestions() -> Html {
     html! {
         datalist id="functions" {
             @for entry in catalog::all() { option value=(entry.name) {} }
@@ -29,9 +29,9 @@ pub fn suggestions() -> Markup {
 
 /// Renders the help on `function`. If it is not built in, lists the functions that begin with that
 /// text, so that the name of a module leads to its functions.
-pub fn help(function: &str) -> Markup {
+pub fn help(function: &str) -> Html {
     if function.is_empty() {
-        return Markup::default();
+        return Html::default();
     }
 
     let section = Kind::Execution.sections().find(|section| section.name == function);
@@ -96,7 +96,7 @@ fn parse_blocks(markdown: &str) -> Vec<Block> {
     blocks
 }
 
-fn render_block(block: &Block) -> Markup {
+fn render_block(block: &Block) -> Html {
     match block {
         Block::Paragraph(text) => html! { p { (render_inline(text)) } },
         Block::List(items) => html! { ul { @for item in items { li { (render_inline(item)) } } } },
@@ -105,7 +105,7 @@ fn render_block(block: &Block) -> Markup {
 }
 
 /// Renders the code spans and the bold text of a paragraph or a list item.
-fn render_inline(text: &str) -> Markup {
+fn render_inline(text: &str) -> Html {
     let has_links = text.contains("](");
 
     html! {

@@ -17,7 +17,7 @@ use crate::work::Work;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Operator, Query};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, minion, statistics};
@@ -105,7 +105,7 @@ async fn minions_with_failing_checks(
 }
 
 /// Renders the home page.
-pub(super) fn body(home: &Home, now: LogicalTime) -> Markup {
+pub(super) fn body(home: &Home, now: LogicalTime) -> Html {
     html! {
         (live_section("home-now", html! {
             (count_tiles(home.minions.counts))
@@ -130,7 +130,7 @@ pub(super) fn body(home: &Home, now: LogicalTime) -> Markup {
 
 /// Renders the number of minions in each condition as a link to their list. A count of zero has no
 /// colour, so that the others stand out.
-fn count_tiles(counts: MinionCounts) -> Markup {
+fn count_tiles(counts: MinionCounts) -> Html {
     html! {
         ul class="tiles" aria-label="Minions by condition" {
             @for condition in Condition::ALL {
@@ -153,12 +153,12 @@ fn count_tiles(counts: MinionCounts) -> Markup {
 
 /// Renders the problems that need an operator, with errors before warnings. The conditions of
 /// minions are not repeated here, but they keep the page from saying that there are no problems.
-fn problems(home: &Home) -> Markup {
+fn problems(home: &Home) -> Html {
     let mut errors = masters::errors(&home.status, |_| true);
     errors.extend(failed_jobs(&home.work));
 
     // The page's own warning about a rollout or an orchestration replaces that of the status.
-    let (described, mut warnings): (Vec<String>, Vec<Markup>) =
+    let (described, mut warnings): (Vec<String>, Vec<Html>) =
         home.work.warnings().into_iter().unzip();
     warnings.extend(failing_checks(&home.failing_checks));
     warnings.extend(masters::warnings(&home.status, |other| !described.contains(&other.subject)));
@@ -179,7 +179,7 @@ fn problems(home: &Home) -> Markup {
 }
 
 /// Describes the failures among the recent jobs, or returns `None` if there are none.
-fn failed_jobs(work: &Work) -> Option<Markup> {
+fn failed_jobs(work: &Work) -> Option<Html> {
     let mut failed = work.recent_jobs.iter().filter(|job| job.outcome == JobOutcome::Failed);
     let newest = failed.next()?;
     let others = failed.count();
@@ -194,7 +194,7 @@ fn failed_jobs(work: &Work) -> Option<Markup> {
 }
 
 /// Names the first of the `minions` with failing checks, or returns `None` if there are none.
-fn failing_checks(minions: &[MinionId]) -> Option<Markup> {
+fn failing_checks(minions: &[MinionId]) -> Option<Html> {
     let named = minions.chunks(NAMED_MINIONS_MAX as usize).next()?;
 
     Some(html! {
@@ -210,10 +210,10 @@ fn failing_checks(minions: &[MinionId]) -> Option<Markup> {
 
 /// Renders the minions of `page` that are not healthy, each with the reason for its most serious
 /// condition. Renders nothing if all minions are healthy.
-fn troubled_minions(page: &MinionList, now: LogicalTime) -> Markup {
+fn troubled_minions(page: &MinionList, now: LogicalTime) -> Html {
     let count = page.counts.all.saturating_sub(page.counts.healthy);
     if count == 0 {
-        return Markup::default();
+        return Html::default();
     }
 
     let troubled =

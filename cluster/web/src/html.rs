@@ -8,8 +8,8 @@
 //!   as a whole, so the code of a page has nothing to remember.
 //! - A value inside a link can change where the link leads. [`Path`] percent-encodes it.
 
-use axum::response::{Html, IntoResponse, Response};
-use maud::Markup;
+use axum::response::{self, IntoResponse, Response};
+use maud::Html;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use saltern_wire::value::is_hidden;
 use std::fmt::{self, Display};
@@ -19,7 +19,7 @@ const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 
 /// A finished page, in which every character is visible.
 ///
-/// `Markup` is not a response by itself, so all markup reaches the browser through this type.
+/// `Html` is not a response by itself, so all markup reaches the browser through this type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Document(String);
 
@@ -29,7 +29,7 @@ impl Document {
     ///
     /// Apostrophes become entities too. maud leaves them alone because it puts attribute values in
     /// double quotes. Tags contain neither kind of character, so only text and values change.
-    pub fn new(markup: Markup) -> Self {
+    pub fn new(markup: Html) -> Self {
         let markup = markup.into_string();
         let mut page = String::with_capacity(markup.len());
 
@@ -55,7 +55,7 @@ impl Document {
 
 impl IntoResponse for Document {
     fn into_response(self) -> Response {
-        Html(self.into_string()).into_response()
+        response::Html(self.into_string()).into_response()
     }
 }
 

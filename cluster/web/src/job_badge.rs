@@ -1,11 +1,11 @@
 //! The badge that shows the state of a job, wherever jobs are listed.
 
 use crate::components::{Tone, badge};
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api_types::{JobOutcome, JobState, JobSummary};
 
 /// Renders the state of a job as a whole, with the number of minions on which it failed.
-pub(super) fn job_badge(job: &JobSummary) -> Markup {
+pub(super) fn job_badge(job: &JobSummary) -> Html {
     let is_paused = job.batch.is_some_and(|batch| batch.status.paused);
     let progress = if is_paused { badge(Tone::Warn, "paused") } else { badge(Tone::Busy, "open") };
 

@@ -2,7 +2,7 @@
 
 use crate::components::{glob_field, hidden_field, select_field};
 use crate::html::Path;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::HttpError;
 use saltern_api_types::query::JobListQuery;
 use saltern_api_types::{ApiErrorCode, JobOutcome};
@@ -98,7 +98,7 @@ impl ListParameters {
     }
 
     /// Renders the links to the usual lists, and the form with all filters.
-    pub(super) fn controls(&self) -> Markup {
+    pub(super) fn controls(&self) -> Html {
         let is_submitted = !self.active && !self.scheduled && !self.is_only_failed();
         let lists = [
             ("/ui/jobs", "Submitted", is_submitted),

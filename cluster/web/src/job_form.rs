@@ -9,7 +9,7 @@ use crate::forms::{
     text_field,
 };
 use crate::html::Path;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::HttpError;
 use saltern_api_types::{JobSummary, SubmitJobRequest};
 use saltern_delivery::submit::invocation;
@@ -169,7 +169,7 @@ impl JobForm {
     }
 
     /// Renders the controls. The function's input takes suggestions from the list `functions`.
-    pub fn controls(&self) -> Markup {
+    pub fn controls(&self) -> Html {
         let formats = [
             (LINES, "One argument per line"),
             (NO_SPLIT, "All text is one argument, such as a script"),

@@ -19,7 +19,7 @@ use crate::{json, states};
 use axum::Extension;
 use axum::extract::{self, State};
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, JsonBody, Operator, PathPart, Query};
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::{Api, changes, history, job, job_control, undo};
@@ -94,7 +94,7 @@ pub(super) fn list_body(
     operations: &Operations,
     parameters: &ListParameters,
     now: LogicalTime,
-) -> Markup {
+) -> Html {
     let older_jobs = page.next.map(|jid| parameters.next_page(jid));
 
     // A leading `~` hides the column on narrow screens.
@@ -135,7 +135,7 @@ pub(super) fn list_body(
 }
 
 /// Renders one job. On a narrow screen, the first cell stands in for the hidden columns.
-fn job_row(job: &JobSummary, now: LogicalTime) -> Markup {
+fn job_row(job: &JobSummary, now: LogicalTime) -> Html {
     let line = command_line(job);
     let arguments = line.strip_prefix(job.function.as_str()).unwrap_or_default();
     let target = truncate(&job.target.expression, CELL_CHARS_MAX);
@@ -167,7 +167,7 @@ fn job_row(job: &JobSummary, now: LogicalTime) -> Markup {
 }
 
 /// Renders an operation in the columns of [`job_row`]. Its name includes its target.
-fn operation_row(operation: &OperationRow, now: LogicalTime) -> Markup {
+fn operation_row(operation: &OperationRow, now: LogicalTime) -> Html {
     html! {
         tr {
             th scope="row" {
@@ -204,7 +204,7 @@ pub(super) fn command_line(job: &JobSummary) -> String {
 }
 
 /// Renders how far one minion has got with a job.
-pub(super) fn progress_badge(progress: Progress) -> Markup {
+pub(super) fn progress_badge(progress: Progress) -> Html {
     match progress {
         Progress::Waiting => badge(Tone::Busy, "waiting"),
         Progress::Accepted => badge(Tone::Busy, "accepted"),
@@ -224,7 +224,7 @@ pub(super) fn progress_badge(progress: Progress) -> Markup {
 }
 
 /// Renders how many of the targeted minions have returned, as a bar and as text.
-pub(super) fn progress_bar(job: &JobSummary) -> Markup {
+pub(super) fn progress_bar(job: &JobSummary) -> Html {
     let count = format!("{} of {}", job.returned, job.targeted);
 
     html! {
@@ -308,7 +308,7 @@ pub(super) fn show_body(
     parameters: &ShowParameters,
     now: LogicalTime,
     offers_undo: bool,
-) -> Markup {
+) -> Html {
     let job = &view.summary;
     let failed = view.returns.values().filter(|result| result.is_failure()).count();
     let target = html! {
@@ -367,7 +367,7 @@ pub(super) fn show_body(
 }
 
 /// Renders the empty box that the browser's script fills with the live output of job `jid`.
-fn live_output(jid: JobId) -> Markup {
+fn live_output(jid: JobId) -> Html {
     html! {
         h2 class="script-only" { "Live output" }
         pre id="output" class="script-only" role="region" aria-label="Live output" tabindex="0"
@@ -376,7 +376,7 @@ fn live_output(jid: JobId) -> Markup {
 }
 
 /// Renders the links that pause, resume or kill an open job. Only a batch can be paused.
-fn action_links(job: &JobSummary) -> Markup {
+fn action_links(job: &JobSummary) -> Html {
     let link = |action: Action, label: &str| {
         let path = job_path(job.jid).segment("change").query("operation", action.as_str());
         html! { a class="button quiet" href=(path) { (label) } }
@@ -399,10 +399,10 @@ fn action_links(job: &JobSummary) -> Markup {
 
 /// Renders the minions that have not returned, each with the reason. Renders nothing if there are
 /// none.
-fn missing_minions(viewer: &Viewer, view: &JobView) -> Markup {
+fn missing_minions(viewer: &Viewer, view: &JobView) -> Html {
     let count = view.unmatched.len() + view.missing.len();
     if count == 0 {
-        return Markup::default();
+        return Html::default();
     }
 
     // An unmatched minion is not part of the job, so it has no result to link to.
@@ -465,7 +465,7 @@ fn is_awaited(missing: &MissingMinion) -> bool {
 }
 
 /// Renders one minion that has not returned. `give_up` is the page that ends the wait for it.
-fn missing_row(name: Markup, missing: &MissingMinion, give_up: Option<Path>) -> Markup {
+fn missing_row(name: Html, missing: &MissingMinion, give_up: Option<Path>) -> Html {
     html! {
         tr {
             th scope="row" { (name) }
@@ -482,7 +482,7 @@ fn missing_row(name: Markup, missing: &MissingMinion, give_up: Option<Path>) -> 
 
 /// Renders the page of a job's returns that follows the minion `after`. Failures come first, and
 /// within each group the order is by minion id.
-fn returns(view: &JobView, after: &str) -> Markup {
+fn returns(view: &JobView, after: &str) -> Html {
     if view.returns.is_empty() {
         return html! {
             h2 { "Returns" }
@@ -516,7 +516,7 @@ fn returns(view: &JobView, after: &str) -> Markup {
     }
 }
 
-fn return_row(jid: JobId, minion: &MinionId, result: &ReturnView) -> Markup {
+fn return_row(jid: JobId, minion: &MinionId, result: &ReturnView) -> Html {
     html! {
         tr {
             th scope="row" { (result_link(jid, minion)) }
@@ -588,7 +588,7 @@ pub async fn show_result(
 }
 
 /// Renders what `minion` returned, or why it has not returned, and the history of its result.
-pub(super) fn result_body(view: &JobView, minion: &MinionId, history: &JobHistory) -> Markup {
+pub(super) fn result_body(view: &JobView, minion: &MinionId, history: &JobHistory) -> Html {
     let job = &view.summary;
     let result = view.returns.get(minion);
     let missing = view.missing.iter().find(|missing| missing.minion == *minion);
@@ -625,7 +625,7 @@ pub(super) fn result_body(view: &JobView, minion: &MinionId, history: &JobHistor
 }
 
 /// Renders the steps of a job on one minion, and the suggested remedy if there is one.
-fn result_history(history: &JobHistory) -> Markup {
+fn result_history(history: &JobHistory) -> Html {
     let rows = html! {
         // The reasons for a failure are part of the return value, which is shown above.
         @for step in history.steps.iter().filter(|step| step.step != HistoryStepKind::Reason) {
@@ -687,12 +687,7 @@ pub async fn confirm(
 }
 
 /// Renders the consequences of `action` and the form that carries it out.
-fn confirm_body(
-    viewer: &Viewer,
-    job: &JobSummary,
-    action: Action,
-    request_id: RequestId,
-) -> Markup {
+fn confirm_body(viewer: &Viewer, job: &JobSummary, action: Action, request_id: RequestId) -> Html {
     let (button_label, consequences) = match action {
         Action::Kill => (
             "Kill job",

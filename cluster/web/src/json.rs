@@ -3,7 +3,7 @@
 //! Strings appear without quotes, other scalars as Python prints them, and lists and maps as
 //! indented JSON. Long values are truncated.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_wire::Value;
 use saltern_wire::text::truncate;
 
@@ -17,12 +17,12 @@ const FULL_CHARS_MAX: usize = 500_000;
 const INLINE_CHARS_MAX: usize = 60;
 
 /// Renders a value that is one of many on its page.
-pub(super) fn preview(value: &Value) -> Markup {
+pub(super) fn preview(value: &Value) -> Html {
     render(value, PREVIEW_CHARS_MAX)
 }
 
 /// Renders a value that has a page to itself.
-pub(super) fn full(value: &Value) -> Markup {
+pub(super) fn full(value: &Value) -> Html {
     render(value, FULL_CHARS_MAX)
 }
 
@@ -44,7 +44,7 @@ fn to_text(value: &Value) -> String {
     }
 }
 
-fn render(value: &Value, max_chars: usize) -> Markup {
+fn render(value: &Value, max_chars: usize) -> Html {
     let text = truncate(&to_text(value), max_chars);
     let is_block = text.contains('\n') || text.chars().nth(INLINE_CHARS_MAX).is_some();
 

@@ -15,7 +15,7 @@ use crate::text::NO_VALUE;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, JsonBody, Operator, Query};
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::filter::GlobFilter;
@@ -97,7 +97,7 @@ pub(super) fn list_body(
     keys: &[KeyView],
     parameters: &Parameters,
     now: LogicalTime,
-) -> Result<Markup, HttpError> {
+) -> Result<Html, HttpError> {
     let glob = if parameters.id.is_empty() { "*" } else { &parameters.id };
     let matching = GlobFilter::new(glob)?.select(keys, |key| key.minion.as_str())?;
     let keys_in = |state: KeyState| -> Vec<&KeyView> {
@@ -130,12 +130,12 @@ pub(super) fn list_body(
 
 /// Renders how many minion keys were just accepted, rejected or deleted, if such an action
 /// redirected to this page.
-fn success_notice(parameters: &Parameters) -> Markup {
+fn success_notice(parameters: &Parameters) -> Html {
     let outcome = match parameters.done.as_str() {
         "accept" => "accepted",
         "reject" => "rejected",
         "delete" => "deleted",
-        _ => return Markup::default(),
+        _ => return Html::default(),
     };
 
     html! {
@@ -144,7 +144,7 @@ fn success_notice(parameters: &Parameters) -> Markup {
 }
 
 /// Renders `keys`, which are all in `state`, with a button for each decision that applies to them.
-fn selection_form(state: KeyState, keys: &[&KeyView], now: LogicalTime) -> Markup {
+fn selection_form(state: KeyState, keys: &[&KeyView], now: LogicalTime) -> Html {
     let decisions = match state {
         KeyState::Pending => [Decision::Accept, Decision::Reject],
         KeyState::Accepted => [Decision::Reject, Decision::Delete],
@@ -176,7 +176,7 @@ enum Checkboxes {
 }
 
 /// Renders the first [`ROWS_MAX`] of `keys` as a table.
-fn key_table(keys: &[&KeyView], checkboxes: Checkboxes, now: LogicalTime) -> Markup {
+fn key_table(keys: &[&KeyView], checkboxes: Checkboxes, now: LogicalTime) -> Html {
     let caption = if keys.len() > ROWS_MAX {
         format!(
             "The first {ROWS_MAX} of {} keys. Filter by minion id to see the others.",
@@ -196,7 +196,7 @@ fn key_table(keys: &[&KeyView], checkboxes: Checkboxes, now: LogicalTime) -> Mar
     table(&caption, columns, rows)
 }
 
-fn key_row(key: &KeyView, checkboxes: Checkboxes, now: LogicalTime) -> Markup {
+fn key_row(key: &KeyView, checkboxes: Checkboxes, now: LogicalTime) -> Html {
     html! {
         tr {
             @if checkboxes == Checkboxes::Show {
@@ -232,7 +232,7 @@ fn form_value(key: &KeyView) -> String {
 
 /// Renders a key's fingerprint in groups of four digits, which are easier to compare by eye. A
 /// stock minion's is marked as such, and has colons as in Salt.
-fn fingerprint(key: &KeyView) -> Markup {
+fn fingerprint(key: &KeyView) -> Html {
     let digits = key.fingerprint_text();
     if !key.kind.is_native() {
         return html! {
@@ -289,7 +289,7 @@ pub(super) fn confirm_body(
     decision: Decision,
     keys: &[&KeyView],
     request_id: RequestId,
-) -> Markup {
+) -> Html {
     let rows = html! {
         @for key in keys {
             tr {
@@ -341,7 +341,7 @@ fn consequences(decision: Decision) -> &'static str {
     }
 }
 
-fn state_badge(state: KeyState) -> Markup {
+fn state_badge(state: KeyState) -> Html {
     match state {
         KeyState::Pending => badge(Tone::Busy, "pending"),
         KeyState::Accepted => badge(Tone::Good, "accepted"),

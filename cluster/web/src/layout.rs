@@ -12,7 +12,7 @@ use crate::navigation::navigation_bar;
 use crate::notices::prose;
 use crate::session::Viewer;
 use axum::response::{IntoResponse, Response};
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 use saltern_api::http::HttpError;
 use saltern_api::http::json::Json;
 use saltern_api::routes::Api;
@@ -88,7 +88,7 @@ pub struct Page<'a> {
     /// The event stream that tells the script when to refresh the page, if there is one.
     pub stream: Option<Path>,
     /// The content below the heading.
-    pub body: Markup,
+    pub body: Html,
 }
 
 impl Page<'_> {
@@ -155,7 +155,7 @@ impl Page<'_> {
     }
 
     /// Renders the footer: the source of the data, the other masters and the state of the stream.
-    fn footer(&self, others: &[OtherMaster]) -> Markup {
+    fn footer(&self, others: &[OtherMaster]) -> Html {
         html! {
             footer {
                 @if let Some(freshness) = &self.freshness {
@@ -182,7 +182,7 @@ impl Page<'_> {
 }
 
 /// Renders the warning that this master has lost contact with the majority.
-fn stale_warning(stale_ms: u64, others: &[OtherMaster]) -> Markup {
+fn stale_warning(stale_ms: u64, others: &[OtherMaster]) -> Html {
     html! {
         div class="alert bad" role="alert" {
             p {
@@ -196,7 +196,7 @@ fn stale_warning(stale_ms: u64, others: &[OtherMaster]) -> Markup {
 }
 
 /// Renders a comma-separated list of links to the start pages of `masters`.
-fn master_links(masters: &[OtherMaster]) -> Markup {
+fn master_links(masters: &[OtherMaster]) -> Html {
     html! {
         @if masters.is_empty() { "none." }
         @for (index, master) in masters.iter().enumerate() {
@@ -225,7 +225,7 @@ mod tests {
             tab: Tab::Keys,
             freshness: Some(freshness),
             stream: None,
-            body: Markup::default(),
+            body: Html::default(),
         };
 
         let html = page.render(None, &others).into_string();

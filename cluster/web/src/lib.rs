@@ -83,7 +83,7 @@ use axum::response::{IntoResponse, Response};
 use futures::future::BoxFuture;
 use html::Path;
 use layout::{Page, Tab};
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::authorise::{authorise, require_role};
 use saltern_api::http::panic::isolate_request;
 use saltern_api::http::request_context::enforce_deadline;
@@ -378,7 +378,7 @@ fn error_title(code: ApiErrorCode) -> &'static str {
 }
 
 /// Renders the API's error message and, where a retry makes sense, whether the request took effect.
-fn error_body(error: &ApiError) -> Markup {
+fn error_body(error: &ApiError) -> Html {
     let retry_hint = match error.code {
         ApiErrorCode::Unknown => Some(
             "The request may have taken effect. You can safely reload this page to retry it: it \

@@ -16,7 +16,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{Caller, HttpError, Operator, Query};
 use saltern_api::routes::Api;
 use saltern_api::routes::login::{log_in_with_password, log_out, methods};
@@ -97,7 +97,7 @@ pub(super) fn body(
     methods: &LoginMethods,
     destination: &str,
     failure: Option<Failure<'_>>,
-) -> Markup {
+) -> Html {
     let destination = safe_destination(destination);
     let failed = failure.map(|failure| failure.form);
     let has_token_failed = matches!(failed, Some(Form::Token));
@@ -157,11 +157,7 @@ fn provider_option(provider: PasswordProvider) -> Option<(&'static str, &'static
 }
 
 /// Renders the form for a user name and a password. `failed` is the form of the previous attempt.
-fn password_form(
-    providers: &[(&str, &str)],
-    destination: &str,
-    failed: Option<Form<'_>>,
-) -> Markup {
+fn password_form(providers: &[(&str, &str)], destination: &str, failed: Option<Form<'_>>) -> Html {
     let (provider, user) = match failed {
         Some(Form::Password { provider, user }) => (provider, user),
         Some(Form::SingleSignOn | Form::Token) | None => ("", ""),

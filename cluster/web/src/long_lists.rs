@@ -4,7 +4,7 @@
 //! folds a failure away.
 
 use crate::components::{code, minion_link, table};
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_wire::MinionId;
 use saltern_wire::text::truncate;
 
@@ -21,13 +21,13 @@ const ROWS_SHOWN: usize = 20;
 const TARGET_CHARS_SHOWN: usize = 80;
 
 /// Renders `minions` as links to their pages. The result must not be placed in a `p` element.
-pub(super) fn minion_list(minions: &[MinionId]) -> Markup {
+pub(super) fn minion_list(minions: &[MinionId]) -> Html {
     name_list(minions, ITEMS_MAX, minion_link)
 }
 
 /// Renders the first `items_max` of `items`, and counts the others. The result must not be placed
 /// in a `p` element.
-pub(super) fn name_list<T>(items: &[T], items_max: usize, name: impl Fn(&T) -> Markup) -> Markup {
+pub(super) fn name_list<T>(items: &[T], items_max: usize, name: impl Fn(&T) -> Html) -> Html {
     let listed = &items[..items.len().min(items_max)];
     let (shown, folded) = listed.split_at(listed.len().min(NAMES_SHOWN));
     let omitted = items.len() - listed.len();
@@ -54,8 +54,8 @@ pub(super) fn folded_table<T>(
     columns: &[&str],
     items: &[T],
     failures: usize,
-    row: impl Fn(&T) -> Markup,
-) -> Markup {
+    row: impl Fn(&T) -> Html,
+) -> Html {
     let listed = &items[..items.len().min(ITEMS_MAX)];
     let (shown, folded) = listed.split_at(listed.len().min(failures.max(ROWS_SHOWN)));
     let omitted = items.len() - listed.len();
@@ -75,7 +75,7 @@ pub(super) fn folded_table<T>(
 
 /// Renders a target expression, which can be a long list of ids. The result must not be placed in a
 /// `p` element.
-pub(super) fn target_code(expression: &str) -> Markup {
+pub(super) fn target_code(expression: &str) -> Html {
     html! {
         @if expression.chars().nth(TARGET_CHARS_SHOWN).is_some() {
             details class="rest" {

@@ -12,7 +12,7 @@ use crate::text::NO_VALUE;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Operator, Query};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, cluster, forecast};
@@ -103,7 +103,7 @@ fn voters(status: &ClusterStatus) -> impl Iterator<Item = &MemberStatus> {
 }
 
 /// Renders the page. `forecasts` has the name of each region with the forecast for its loss.
-pub(super) fn body(status: &ClusterStatus, forecasts: &[(String, Forecast)]) -> Markup {
+pub(super) fn body(status: &ClusterStatus, forecasts: &[(String, Forecast)]) -> Html {
     let problems =
         problem_list(&errors(status, is_about_masters), &warnings(status, is_about_masters));
 
@@ -121,7 +121,7 @@ pub(super) fn body(status: &ClusterStatus, forecasts: &[(String, Forecast)]) -> 
 }
 
 /// Renders the one line about the masters that the home page has.
-pub(super) fn status_line(status: &ClusterStatus) -> Markup {
+pub(super) fn status_line(status: &ClusterStatus) -> Html {
     let total = status.members.len();
     let reachable = status.members.iter().filter(|member| member.reachable).count();
     let tone = if !status.quorum || has_lost_redundancy(status) {
@@ -156,7 +156,7 @@ fn is_about_masters(warning: &ClusterWarning) -> bool {
 pub(super) fn errors(
     status: &ClusterStatus,
     is_wanted: impl Fn(&ClusterWarning) -> bool,
-) -> Vec<Markup> {
+) -> Vec<Html> {
     let mut errors = Vec::new();
 
     // A full disk comes first, because it can be the cause of the other errors.
@@ -213,7 +213,7 @@ fn has_lost_redundancy(status: &ClusterStatus) -> bool {
 pub(super) fn warnings(
     status: &ClusterStatus,
     is_wanted: impl Fn(&ClusterWarning) -> bool,
-) -> Vec<Markup> {
+) -> Vec<Html> {
     let mut warnings = Vec::new();
 
     // A master that is quarantined or unreachable is already listed as an error.
@@ -251,7 +251,7 @@ pub(super) fn warnings(
 }
 
 /// Renders the key figures: quorum, failure tolerance, leader, connected minions and open jobs.
-fn summary(status: &ClusterStatus) -> Markup {
+fn summary(status: &ClusterStatus) -> Html {
     let voter_count = voters(status).count();
     let reachable_voters = voters(status).filter(|member| member.reachable).count();
 
@@ -291,12 +291,12 @@ fn summary(status: &ClusterStatus) -> Markup {
 }
 
 /// Renders a good "yes" or a bad "no".
-fn yes_or_no(yes: bool) -> Markup {
+fn yes_or_no(yes: bool) -> Html {
     if yes { badge(Tone::Good, "yes") } else { badge(Tone::Bad, "no") }
 }
 
 /// Renders the masters, grouped by region.
-fn masters_table(status: &ClusterStatus) -> Markup {
+fn masters_table(status: &ClusterStatus) -> Html {
     // A leading `~` hides the column on narrow screens.
     let columns = [
         "Master",
@@ -330,7 +330,7 @@ fn masters_table(status: &ClusterStatus) -> Markup {
 ///
 /// The columns are its name, role, reachability, lag in log entries, round-trip time, connected
 /// minions, zone, API address and version.
-fn master_row(member: &MemberStatus) -> Markup {
+fn master_row(member: &MemberStatus) -> Html {
     let role_tone = match member.role.as_str() {
         "leader" => Tone::Good,
         "quarantined" => Tone::Bad,
@@ -389,7 +389,7 @@ fn round_trip(member: &MemberStatus) -> String {
 }
 
 /// Renders what the loss of each region would mean for writes and minions.
-fn forecast_section(forecasts: &[(String, Forecast)]) -> Markup {
+fn forecast_section(forecasts: &[(String, Forecast)]) -> Html {
     let columns = [
         "Lost region",
         "~Masters lost",
@@ -407,7 +407,7 @@ fn forecast_section(forecasts: &[(String, Forecast)]) -> Markup {
     }
 }
 
-fn forecast_row(region: &str, forecast: &Forecast) -> Markup {
+fn forecast_row(region: &str, forecast: &Forecast) -> Html {
     let outage = match (forecast.after.quorum, forecast.write_gap_ms) {
         // A quorum remains, but writes pause for a while.
         (true, Some((shortest_ms, longest_ms))) if longest_ms > 0 => {
@@ -436,7 +436,7 @@ fn forecast_row(region: &str, forecast: &Forecast) -> Markup {
 }
 
 /// Renders the status of each master's ports for stock minions.
-fn gateway_section(members: &[MemberStatus]) -> Markup {
+fn gateway_section(members: &[MemberStatus]) -> Html {
     let rows = html! {
         @for member in members {
             tr {
@@ -466,7 +466,7 @@ fn gateway_section(members: &[MemberStatus]) -> Markup {
 }
 
 /// Renders the details that operators need less often, such as ids, timing and the latest backup.
-fn details_section(status: &ClusterStatus) -> Markup {
+fn details_section(status: &ClusterStatus) -> Html {
     let (generation, version) = status.master_list;
     let latest_backup =
         status.backup.as_ref().map(|backup| match (&backup.newest, backup.age_seconds) {
@@ -509,12 +509,15 @@ mod tests {
         status.quorum = false;
         status.members[0].reachable = true;
         status.members[0].quarantined = None;
-        assert!(errors(&status, |_| true)[0].0.contains("No quorum"));
+        assert!(errors(&status, |_| true)[0].clone().into_string().contains("No quorum"));
 
         status.members[0].disk_full = true;
         let errors = errors(&status, |_| true);
         assert_eq!(errors.len(), 1, "{errors:?}");
-        assert!(errors[0].0.contains("can write</a>: the disk of "), "{errors:?}");
+        assert!(
+            errors[0].clone().into_string().contains("can write</a>: the disk of "),
+            "{errors:?}"
+        );
     }
 
     #[test]

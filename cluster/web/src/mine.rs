@@ -7,7 +7,7 @@ use crate::session::Viewer;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Operator, Query};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, mine};
@@ -62,7 +62,7 @@ pub async fn show(
 }
 
 /// Renders the search form and its results. `entries` is `None` before the first search.
-pub(super) fn body(parameters: &Parameters, entries: Option<&[MineEntry]>) -> Markup {
+pub(super) fn body(parameters: &Parameters, entries: Option<&[MineEntry]>) -> Html {
     html! {
         (search_form(parameters))
         @match entries {
@@ -78,7 +78,7 @@ pub(super) fn body(parameters: &Parameters, entries: Option<&[MineEntry]>) -> Ma
     }
 }
 
-fn search_form(parameters: &Parameters) -> Markup {
+fn search_form(parameters: &Parameters) -> Html {
     let function_input = html! {
         input name="function" id="function" value=(parameters.function)
             placeholder="network.ip_addrs" spellcheck="false" autocapitalize="off" required;
@@ -93,7 +93,7 @@ fn search_form(parameters: &Parameters) -> Markup {
     }
 }
 
-fn results(entries: &[MineEntry]) -> Markup {
+fn results(entries: &[MineEntry]) -> Html {
     let omitted = entries.len().saturating_sub(ROWS_MAX);
 
     html! {

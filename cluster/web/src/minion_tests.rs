@@ -14,7 +14,7 @@ use crate::tests::{
     cluster_status, job_id, job_of_rollout, job_summary, minion, minion_view, viewer,
 };
 use crate::work::Work;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::routes::statistics::Period;
 use saltern_api_types::minion::{Condition, MinionCounts, MinionList, MinionOrder, MinionView};
 use saltern_api_types::packages::PatchOverview;
@@ -189,7 +189,7 @@ fn activity(text: &str, event: &Event) -> Activity {
 }
 
 /// Returns the list of patch statuses, a search, and the packages of one minion.
-fn package_pages(text: &str) -> [Markup; 3] {
+fn package_pages(text: &str) -> [Html; 3] {
     let status = json!({
         "id": "web-1", "status": "unknown", "caveat": text, "reported": NOW, "installed": 1,
         "running_kernel": text, "reboot_reasons": [text], "outdated_services": [text],
@@ -220,7 +220,7 @@ fn package_pages(text: &str) -> [Markup; 3] {
 
 /// Returns the name and body of each page about minions, with `text` in every field that comes from
 /// outside.
-pub(super) fn bodies(text: &str, event: &Event, mine: &[MineEntry]) -> Vec<(&'static str, Markup)> {
+pub(super) fn bodies(text: &str, event: &Event, mine: &[MineEntry]) -> Vec<(&'static str, Html)> {
     let user = viewer(text);
     let frame = troubled_minion(text);
 

@@ -6,7 +6,7 @@
 
 use crate::components::{form_key_field, narrow_switch};
 use crate::session::Viewer;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_model::access::Role::{self, Admin, Operator};
 
 /// The sections of the web UI, each with its label and its pages. A section's link leads to its
@@ -147,7 +147,7 @@ impl Entry {
 }
 
 /// Renders the logo, the links to the pages that `viewer` may open, and the sign-out button.
-pub(super) fn navigation_bar(viewer: &Viewer, current: Tab) -> Markup {
+pub(super) fn navigation_bar(viewer: &Viewer, current: Tab) -> Html {
     let is_current = |entries: &[Entry]| entries.iter().any(|entry| entry.tab == current);
     let section = SECTIONS.iter().find(|(_, entries)| is_current(entries));
     let section = section.filter(|(_, entries)| entries.len() > 1);
@@ -179,7 +179,7 @@ pub(super) fn navigation_bar(viewer: &Viewer, current: Tab) -> Markup {
     }
 }
 
-fn sign_out_form(viewer: &Viewer) -> Markup {
+fn sign_out_form(viewer: &Viewer) -> Html {
     html! {
         form method="post" action="/ui/logout" class="leave" {
             (form_key_field(viewer))

@@ -8,7 +8,7 @@ use crate::components::{
     automation_path, environment_path, job_path, master_path, minion_path, timestamp, workflow_path,
 };
 use crate::html::Path;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api_types::{ClusterWarning, Resource};
 use saltern_model::automation::workflow::WorkflowKind;
 use saltern_wire::LogicalTime;
@@ -19,7 +19,7 @@ const TIME_SHAPE: &[u8] = b"0000-00-00T00:00:00";
 
 /// Renders `message` with its quoted parts as code, and with its times as [`timestamp`] does. A
 /// backtick without a partner stays as it is.
-pub(super) fn prose(message: impl Display) -> Markup {
+pub(super) fn prose(message: impl Display) -> Html {
     let message = message.to_string();
     let mut parts = Vec::new();
 
@@ -35,7 +35,7 @@ pub(super) fn prose(message: impl Display) -> Markup {
 }
 
 /// Renders a warning of the cluster's status with its remedy. Its subject links to the cause.
-pub(super) fn cluster_warning(warning: &ClusterWarning) -> Markup {
+pub(super) fn cluster_warning(warning: &ClusterWarning) -> Html {
     html! {
         @if let Some(resource) = &warning.about {
             a href=(resource_path(resource)) { (subject_text(resource, &warning.subject)) }
@@ -47,7 +47,7 @@ pub(super) fn cluster_warning(warning: &ClusterWarning) -> Markup {
 }
 
 /// Renders `errors` and then `warnings` as one list. Renders nothing if there are none.
-pub(super) fn problem_list(errors: &[Markup], warnings: &[Markup]) -> Markup {
+pub(super) fn problem_list(errors: &[Html], warnings: &[Html]) -> Html {
     html! {
         @if !errors.is_empty() || !warnings.is_empty() {
             ul class="troubles" aria-label="Problems" {
@@ -90,7 +90,7 @@ fn subject_text(resource: &Resource, subject: &str) -> String {
     }
 }
 
-fn with_timestamps(text: &str) -> Markup {
+fn with_timestamps(text: &str) -> Html {
     let mut parts = Vec::new();
 
     let mut rest = text;

@@ -12,7 +12,7 @@ use crate::titles::{PlanOutline, capitalised, job_title, rollout_name};
 use crate::{machines, orchestrations, rollouts};
 use axum::Extension;
 use axum::extract::State;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Operator, PathPart, Query};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, machine, orchestration, rollout};
@@ -41,9 +41,9 @@ pub(super) struct OperationRow {
     /// The page of the operation. An adoption has none.
     pub(super) path: Option<Path>,
     /// The badges for its state.
-    pub(super) status: Markup,
+    pub(super) status: Html,
     /// Its progress, which may be empty.
-    pub(super) progress: Markup,
+    pub(super) progress: Html,
     /// The user who started it.
     pub(super) user: String,
     /// The time at which it started.
@@ -117,7 +117,7 @@ impl Operations {
 
 impl OperationRow {
     /// Renders the name, as a link if the operation has a page.
-    pub(super) fn link(&self) -> Markup {
+    pub(super) fn link(&self) -> Html {
         html! {
             @if let Some(path) = &self.path { a href=(path) { (self.name) } } @else { (self.name) }
         }
@@ -154,7 +154,7 @@ impl OperationRow {
             subject: None,
             path: Some(machine_operation_path(operation.jid)),
             status: machines::operation::stage_badge(operation),
-            progress: Markup::default(),
+            progress: Html::default(),
             user: operation.user.clone(),
             started: operation.started,
         }
@@ -182,7 +182,7 @@ impl OperationRow {
             subject: None,
             path: None,
             status,
-            progress: Markup::default(),
+            progress: Html::default(),
             user: oldest.map(|job| job.user.clone()).unwrap_or_default(),
             started: oldest.map_or(LogicalTime::ZERO, |job| job.opened),
         }
@@ -191,7 +191,7 @@ impl OperationRow {
 
 /// Renders the row that lists `jobs` beneath their operation, in a table of `columns` columns.
 /// Renders nothing if there are no jobs.
-pub(super) fn jobs_beneath(jobs: &[&JobSummary], columns: usize, now: LogicalTime) -> Markup {
+pub(super) fn jobs_beneath(jobs: &[&JobSummary], columns: usize, now: LogicalTime) -> Html {
     let (folded, shown): (Vec<&JobSummary>, Vec<&JobSummary>) =
         jobs.iter().copied().partition(|job| job.outcome == JobOutcome::Succeeded);
     let noun = if shown.is_empty() { "job" } else { "more job" };
@@ -214,7 +214,7 @@ pub(super) fn jobs_beneath(jobs: &[&JobSummary], columns: usize, now: LogicalTim
     }
 }
 
-fn job_lines(jobs: &[&JobSummary], now: LogicalTime) -> Markup {
+fn job_lines(jobs: &[&JobSummary], now: LogicalTime) -> Html {
     html! {
         ul {
             @for &job in jobs {

@@ -13,7 +13,7 @@ use crate::session::{PostedForm, Viewer, redirect};
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Operator, PathPart, Query};
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::{Api, orchestration};
@@ -62,7 +62,7 @@ pub async fn list(
 }
 
 /// Renders one page of the list of orchestrations, below the links that filter it.
-pub(super) fn list_body(page: &OrchestrationPage, only_open: bool, now: LogicalTime) -> Markup {
+pub(super) fn list_body(page: &OrchestrationPage, only_open: bool, now: LogicalTime) -> Html {
     let columns = ["Orchestration", "~Started by", "~Started", "State", "Steps", "Current step"];
     let rows = html! {
         @for summary in &page.orchestrations {
@@ -152,7 +152,7 @@ pub(super) fn show_body(
     view: &OrchestrationView,
     children: &BTreeSet<JobId>,
     now: LogicalTime,
-) -> Markup {
+) -> Html {
     let summary = &view.summary;
     let labels = view.step_labels();
     let overview = html! {
@@ -216,7 +216,7 @@ fn step_row(
     label: &str,
     children: &BTreeSet<JobId>,
     now: LogicalTime,
-) -> Markup {
+) -> Html {
     let tone = match step.status {
         StepStatus::Pending | StepStatus::Skipped => Tone::Plain,
         StepStatus::Running => Tone::Busy,
@@ -255,7 +255,7 @@ fn calls_runners(step: &OrchestrationStep) -> bool {
 }
 
 /// Renders the state of an orchestration as a whole, and whether it is blocked.
-pub(super) fn status_badges(summary: &OrchestrationSummary) -> Markup {
+pub(super) fn status_badges(summary: &OrchestrationSummary) -> Html {
     let tone = match summary.status {
         OrchestrationStatus::Starting | OrchestrationStatus::Running => Tone::Busy,
         OrchestrationStatus::Paused | OrchestrationStatus::Killed => Tone::Warn,
@@ -270,7 +270,7 @@ pub(super) fn status_badges(summary: &OrchestrationSummary) -> Markup {
 }
 
 /// Renders how many steps have finished, as a bar and as text.
-pub(super) fn progress_bar(summary: &OrchestrationSummary) -> Markup {
+pub(super) fn progress_bar(summary: &OrchestrationSummary) -> Html {
     html! {
         progress max=(summary.total_steps.max(1)) value=(summary.finished_steps)
             aria-label={ "Steps: " (summary.steps_text()) } {}
@@ -280,7 +280,7 @@ pub(super) fn progress_bar(summary: &OrchestrationSummary) -> Markup {
 }
 
 /// Renders the links that pause, resume or kill an open orchestration.
-fn action_links(summary: &OrchestrationSummary) -> Markup {
+fn action_links(summary: &OrchestrationSummary) -> Html {
     let link = |action: Action, label: &str| {
         let target = path(summary.jid).segment("change").query("operation", action.as_str());
         html! { a class="button quiet" href=(target) { (label) } }

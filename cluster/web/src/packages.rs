@@ -13,7 +13,7 @@ use crate::session::Viewer;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Operator, Query};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::inventory::{InventoryFormat, attachment};
@@ -196,7 +196,7 @@ async fn all_statuses(
 }
 
 /// Renders the form that searches for a package and selects minions.
-pub(super) fn search_form(filter: &Filter) -> Markup {
+pub(super) fn search_form(filter: &Filter) -> Html {
     html! {
         form class="row" method="get" role="search" action="/ui/packages" {
             (glob_field("name", "Package or source package", &filter.name, "openssh*"))
@@ -207,7 +207,7 @@ pub(super) fn search_form(filter: &Filter) -> Markup {
 }
 
 /// Renders the counts by status, and one page of minions.
-pub(super) fn statuses(filter: &Filter, page: &PatchStatusPage) -> Markup {
+pub(super) fn statuses(filter: &Filter, page: &PatchStatusPage) -> Html {
     let count = filter.status.map_or(page.overview.all, |status| page.overview.of(status));
     let shown = format!("{} of {}", page.minions.len(), plural(count, "minion"));
     let caption = format!("{shown}. {}", page.overview.age_sentence());
@@ -237,7 +237,7 @@ pub(super) fn statuses(filter: &Filter, page: &PatchStatusPage) -> Markup {
 }
 
 /// Renders a link for each status, with the number of minions that have it.
-fn status_choice(filter: &Filter, overview: PatchOverview) -> Markup {
+fn status_choice(filter: &Filter, overview: PatchOverview) -> Html {
     let statuses = PatchStatus::ALL.map(|one| (Some(one), one.label(), overview.of(one)));
     let choices = [(None, "all", overview.all)].into_iter().chain(statuses);
 
@@ -256,7 +256,7 @@ fn status_choice(filter: &Filter, overview: PatchOverview) -> Markup {
 }
 
 /// Renders one page of a search, and says which minions it cannot speak for.
-pub(super) fn search_results(filter: &Filter, found: &PackageSearchPage) -> Markup {
+pub(super) fn search_results(filter: &Filter, found: &PackageSearchPage) -> Html {
     let searched = plural(found.overview.all, "minion");
     let caption = format!("Searched {searched}. {}", found.overview.age_sentence());
     let columns = ["Package", "~Architecture", "Version", "Status", "Count", "~Age", "Minions"];
@@ -295,7 +295,7 @@ pub(super) fn search_results(filter: &Filter, found: &PackageSearchPage) -> Mark
 }
 
 /// Renders the links to the other pages of a list, and to its downloads.
-fn list_links(filter: &Filter, next: Option<&str>) -> Markup {
+fn list_links(filter: &Filter, next: Option<&str>) -> Html {
     let first = filter.path("/ui/packages");
     html! {
         p class="paging" {
@@ -309,7 +309,7 @@ fn list_links(filter: &Filter, next: Option<&str>) -> Markup {
 }
 
 /// Renders the links that download the whole list.
-pub(super) fn download_links(filter: &Filter) -> Markup {
+pub(super) fn download_links(filter: &Filter) -> Html {
     let path = |format: &str| filter.path("/ui/packages/export").query("format", format);
     html! {
         a href=(path("csv")) { "Download CSV" }
@@ -319,7 +319,7 @@ pub(super) fn download_links(filter: &Filter) -> Markup {
 
 /// Renders the command that installs the security updates on the compound `target`, or only those
 /// of the `packages` that match a glob. An operator also gets a link to the form for such a plan.
-pub(super) fn patch_offer(viewer: &Viewer, target: &str, packages: Option<&str>) -> Markup {
+pub(super) fn patch_offer(viewer: &Viewer, target: &str, packages: Option<&str>) -> Html {
     // A link can choose these words, and the user pastes them into a shell.
     let quote = |word: &str| format!("'{}'", word.replace('\'', r"'\''"));
 
@@ -346,12 +346,12 @@ pub(super) fn patch_offer(viewer: &Viewer, target: &str, packages: Option<&str>)
 }
 
 /// Renders `text` as a link to the packages of `minion`.
-pub(super) fn packages_link(minion: &MinionId, text: &str) -> Markup {
+pub(super) fn packages_link(minion: &MinionId, text: &str) -> Html {
     html! { a href=(minion_path(minion).segment("packages")) { (text) } }
 }
 
 /// Renders the patch status of a minion.
-pub(super) fn status_badge(status: PatchStatus) -> Markup {
+pub(super) fn status_badge(status: PatchStatus) -> Html {
     badge(tone(status), status.label())
 }
 

@@ -17,7 +17,7 @@ use crate::states;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Operator, PathPart, Query};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, changes};
@@ -191,7 +191,7 @@ pub(super) fn plan_path(plan: PlanId, action: &'static str) -> Path {
 }
 
 /// Renders the links that apply a plan or roll it out, if `report` is a plan with changes.
-pub(super) fn action_links(report: &JobChanges) -> Markup {
+pub(super) fn action_links(report: &JobChanges) -> Html {
     html! {
         @if let Some(plan) = report.plan_with_changes() {
             @if !report.is_patch {
@@ -208,7 +208,7 @@ pub(super) fn action_links(report: &JobChanges) -> Markup {
 }
 
 /// Renders the form that makes a plan.
-pub(super) fn form_body(viewer: &Viewer, form: &PlanForm, request_id: RequestId) -> Markup {
+pub(super) fn form_body(viewer: &Viewer, form: &PlanForm, request_id: RequestId) -> Html {
     html! {
         p {
             @if form.patch.is_empty() {
@@ -229,7 +229,7 @@ pub(super) fn form_body(viewer: &Viewer, form: &PlanForm, request_id: RequestId)
     }
 }
 
-fn state_controls(form: &PlanForm) -> Markup {
+fn state_controls(form: &PlanForm) -> Html {
     html! {
         (text_field("sls", "States", &form.sls, "all states in the top file"))
         p class="hint" {
@@ -241,7 +241,7 @@ fn state_controls(form: &PlanForm) -> Markup {
     }
 }
 
-fn patch_controls(form: &PlanForm) -> Markup {
+fn patch_controls(form: &PlanForm) -> Html {
     let scopes = [("security", "Security updates"), ("all", "All updates")];
     let policies = [("never", "Never"), ("if-needed", "If needed"), ("always", "Always")];
     html! {
@@ -259,7 +259,7 @@ pub(super) fn confirm_body(
     report: &JobChanges,
     form: &ApplyForm,
     request_id: RequestId,
-) -> Result<Markup, HttpError> {
+) -> Result<Html, HttpError> {
     let plan = report.plan_with_changes().ok_or_else(|| {
         invalid(format!("job {} is not a plan with changes; make a new plan first", report.jid))
     })?;

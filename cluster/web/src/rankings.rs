@@ -4,7 +4,7 @@
 use crate::components::{Tone, badge, code, minion_link, table};
 use crate::conditions::{gauge, percent_gauge};
 use crate::text::NO_VALUE;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api_types::statistics::{FilesystemUsage, HostSummary, RankBy, Ranking, Unit};
 use saltern_charts::format_value;
 use saltern_wire::text::plural;
@@ -14,10 +14,10 @@ pub(super) const RANKED_MINIONS: usize = 10;
 
 /// Renders the minions that are running out of disk. Renders nothing if there are none, or if
 /// `rankings` has no ranking by forecast.
-pub(super) fn running_out_of_disk(rankings: &[Ranking]) -> Markup {
+pub(super) fn running_out_of_disk(rankings: &[Ranking]) -> Html {
     let ranking = rankings.iter().find(|ranking| ranking.by == RankBy::Forecast);
     let Some(ranking) = ranking.filter(|ranking| !ranking.hosts.is_empty()) else {
-        return Markup::default();
+        return Html::default();
     };
 
     let rows = html! {
@@ -43,7 +43,7 @@ pub(super) fn running_out_of_disk(rankings: &[Ranking]) -> Markup {
 }
 
 /// Renders when a file system will be full, as a warning if it is running out.
-pub(super) fn forecast(usage: &FilesystemUsage) -> Markup {
+pub(super) fn forecast(usage: &FilesystemUsage) -> Html {
     match (usage.forecast_text(), usage.is_running_out()) {
         (Some(forecast), true) => badge(Tone::Warn, forecast),
         (None, true) => badge(Tone::Warn, "nearly full"),
@@ -53,7 +53,7 @@ pub(super) fn forecast(usage: &FilesystemUsage) -> Markup {
 }
 
 /// Renders the rankings by current usage side by side.
-pub(super) fn busiest_minions(rankings: &[Ranking]) -> Markup {
+pub(super) fn busiest_minions(rankings: &[Ranking]) -> Html {
     let Some(first) = rankings.first().filter(|ranking| ranking.reporting > 0) else {
         return html! {
             p class="empty" { "No minion has reported statistics in the last few minutes." }
@@ -86,7 +86,7 @@ fn caption(by: RankBy) -> Option<&'static str> {
     }
 }
 
-fn ranking_table(ranking: &Ranking, caption: &str) -> Markup {
+fn ranking_table(ranking: &Ranking, caption: &str) -> Html {
     html! {
         table {
             caption { (caption) }
@@ -106,7 +106,7 @@ fn ranking_table(ranking: &Ranking, caption: &str) -> Markup {
 }
 
 /// Renders the figure by which a minion is ranked, or returns `None` if the minion lacks it.
-fn figure(by: RankBy, summary: &HostSummary) -> Option<Markup> {
+fn figure(by: RankBy, summary: &HostSummary) -> Option<Html> {
     Some(match by {
         RankBy::Cpu => percent_gauge(summary.cpu_percent?),
         RankBy::Memory => percent_gauge(summary.memory_percent?),
@@ -120,6 +120,6 @@ fn figure(by: RankBy, summary: &HostSummary) -> Option<Markup> {
 }
 
 /// Renders the usage of a file system. The tooltip names the mount point.
-pub(super) fn filesystem_gauge(usage: &FilesystemUsage) -> Markup {
+pub(super) fn filesystem_gauge(usage: &FilesystemUsage) -> Html {
     html! { span title=(usage.text()) { (percent_gauge(usage.used_percent)) } }
 }

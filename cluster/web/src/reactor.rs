@@ -13,7 +13,7 @@ use crate::session::{PostedForm, Viewer, redirect};
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, JsonBody, Operator, PathPart, Query};
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::{Api, automation};
@@ -62,7 +62,7 @@ fn list_tab(view: &AutomationView) -> Tab {
 }
 
 /// Renders the table of the rules, and of the other automations that have no list of their own.
-pub(super) fn list_body(automations: &[AutomationView], now: LogicalTime) -> Markup {
+pub(super) fn list_body(automations: &[AutomationView], now: LogicalTime) -> Html {
     let has_no_list = |view: &&AutomationView| list_tab(view) == Tab::Reactor;
     let views: Vec<&AutomationView> = automations.iter().filter(has_no_list).collect();
     if views.is_empty() {
@@ -136,7 +136,7 @@ pub(super) fn show_body(
     records: &[ReactionRecord],
     request_id: &dyn Fn() -> RequestId,
     now: LogicalTime,
-) -> Markup {
+) -> Html {
     let automation = &view.automation;
 
     let summary = html! {
@@ -246,7 +246,7 @@ pub(super) fn event_body(
     report: &EventReport,
     request_id: &dyn Fn() -> RequestId,
     now: LogicalTime,
-) -> Markup {
+) -> Html {
     let event = &report.event;
     let records = report.rules.iter().flatten().filter_map(|rule| rule.record.as_ref());
     let failed: Vec<&ReactionRecord> = records.filter(|record| has_failure(record)).collect();
@@ -273,7 +273,7 @@ pub(super) fn event_body(
 }
 
 /// Renders the phase of a rule with phases, and the numbers that its conditions use.
-fn current_phase(phase: &PhaseStatus, now: LogicalTime) -> Markup {
+fn current_phase(phase: &PhaseStatus, now: LogicalTime) -> Html {
     html! {
         dl class="facts" {
             (fact("Phase", &phase.name))
@@ -288,7 +288,7 @@ fn current_phase(phase: &PhaseStatus, now: LogicalTime) -> Markup {
 
 /// Renders one page of a rule's reactions or of a schedule's runs, with a link to the next page if
 /// this one is full.
-fn history(view: &AutomationView, records: &[ReactionRecord], now: LogicalTime) -> Markup {
+fn history(view: &AutomationView, records: &[ReactionRecord], now: LogicalTime) -> Html {
     let noun = if view.schedule().is_some() { "runs" } else { "reactions" };
     let Some(last) = records.last() else {
         return html! { p class="empty" { "No " (noun) " found." } };
@@ -307,7 +307,7 @@ fn history(view: &AutomationView, records: &[ReactionRecord], now: LogicalTime) 
     }
 }
 
-fn reactions_table(records: &[ReactionRecord], now: LogicalTime) -> Markup {
+fn reactions_table(records: &[ReactionRecord], now: LogicalTime) -> Html {
     let rows = html! {
         @for record in records {
             tr {
@@ -322,7 +322,7 @@ fn reactions_table(records: &[ReactionRecord], now: LogicalTime) -> Markup {
 }
 
 /// Renders the table of what each rule did about one event.
-fn explanations(rules: &[Explanation]) -> Markup {
+fn explanations(rules: &[Explanation]) -> Html {
     if rules.is_empty() {
         return html! { p class="empty" { "There are no rules." } };
     }
@@ -348,7 +348,7 @@ fn explanations(rules: &[Explanation]) -> Markup {
 }
 
 /// Renders the outcome of each action of a reaction, or why it has no actions.
-fn outcomes(record: &ReactionRecord) -> Markup {
+fn outcomes(record: &ReactionRecord) -> Html {
     html! {
         @if let Some(reason) = record.skipped {
             (badge(Tone::Plain, format!("skipped: {}", skip_text(reason))))
@@ -365,7 +365,7 @@ fn outcomes(record: &ReactionRecord) -> Markup {
 }
 
 /// Renders what has come of the job of an action.
-fn effect_badge(effect: &JobEffect) -> Markup {
+fn effect_badge(effect: &JobEffect) -> Html {
     let tone = match effect {
         JobEffect::Running => Tone::Busy,
         JobEffect::Succeeded => Tone::Good,
@@ -375,7 +375,7 @@ fn effect_badge(effect: &JobEffect) -> Markup {
     badge(tone, effect_text(effect))
 }
 
-fn outcome(outcome: &ActionOutcome) -> Markup {
+fn outcome(outcome: &ActionOutcome) -> Html {
     match outcome {
         ActionOutcome::Opened(jid) => html! { "opened job " (job_link(*jid)) },
         ActionOutcome::Started(_) => badge(Tone::Busy, outcome_text(outcome)),
@@ -394,7 +394,7 @@ fn has_failure(record: &ReactionRecord) -> bool {
 
 /// Renders the form that pauses an active automation or resumes a paused one, with what that will
 /// do.
-fn pause_form(viewer: &Viewer, view: &AutomationView, request_id: RequestId) -> Markup {
+fn pause_form(viewer: &Viewer, view: &AutomationView, request_id: RequestId) -> Html {
     let (of_pause, of_resume) = match view.automation.definition.kind {
         DefinitionKind::Schedule(_) => (
             "The schedule does not run while it is paused. Its jobs continue.",
@@ -438,7 +438,7 @@ fn pause_form(viewer: &Viewer, view: &AutomationView, request_id: RequestId) -> 
 
 /// Renders the form that runs a schedule now. The button is folded away, because it may change
 /// every minion.
-fn run_form(viewer: &Viewer, view: &AutomationView, request_id: RequestId) -> Markup {
+fn run_form(viewer: &Viewer, view: &AutomationView, request_id: RequestId) -> Html {
     html! {
         details {
             summary { "Run the schedule now" }
@@ -454,7 +454,7 @@ fn run_form(viewer: &Viewer, view: &AutomationView, request_id: RequestId) -> Ma
 }
 
 /// Renders the form that repeats the failed actions of `record`.
-fn retry_form(viewer: &Viewer, record: &ReactionRecord, request_id: RequestId) -> Markup {
+fn retry_form(viewer: &Viewer, record: &ReactionRecord, request_id: RequestId) -> Html {
     html! {
         form class="row" method="post" action=(automation_path(&record.rule).segment("change")) {
             (form_key_field(viewer))

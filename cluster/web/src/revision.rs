@@ -16,7 +16,7 @@ use crate::states::diff_lines;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Operator, Query};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, files, revisions};
@@ -132,7 +132,7 @@ impl View {
 
 impl Revision {
     /// Renders the facts about the revision, and the links to the parts of its page.
-    pub(super) fn frame(&self, current: View, now: LogicalTime) -> Markup {
+    pub(super) fn frame(&self, current: View, now: LogicalTime) -> Html {
         let record = &self.record;
         let mut views = vec![(View::Changes, "Changes"), (View::Files, "Files")];
         if matches!(self.tree, TreeKind::Files | TreeKind::Pillar) {
@@ -166,7 +166,7 @@ impl Revision {
     }
 
     /// Renders the first page of `changes`, which are the differences from `previous`.
-    pub(super) fn changes(&self, previous: &FileRevision, changes: &[FileChange]) -> Markup {
+    pub(super) fn changes(&self, previous: &FileRevision, changes: &[FileChange]) -> Html {
         let shown = &changes[..changes.len().min(CHANGES_PER_PAGE)];
         let last = shown.last().filter(|_| changes.len() > shown.len());
         let earlier = revision_path(self.tree, &self.environment, previous.version);
@@ -187,7 +187,7 @@ impl Revision {
     }
 
     /// Renders the first page of `entries`, without the directories.
-    pub(super) fn files(&self, entries: &[FileView]) -> Markup {
+    pub(super) fn files(&self, entries: &[FileView]) -> Html {
         let shown = &entries[..entries.len().min(FILES_PER_PAGE)];
         let last = shown.last().filter(|_| entries.len() > shown.len());
 
@@ -249,7 +249,7 @@ impl Revision {
         api: &Arc<Api>,
         operator: Extension<Operator>,
         after: String,
-    ) -> Result<Markup, HttpError> {
+    ) -> Result<Html, HttpError> {
         let Some(previous) = &self.previous else {
             return Ok(html! {
                 p class="empty" { "The cluster has no earlier revision to compare this one with." }
@@ -273,7 +273,7 @@ impl Revision {
         api: &Arc<Api>,
         operator: Extension<Operator>,
         after: String,
-    ) -> Result<Markup, HttpError> {
+    ) -> Result<Html, HttpError> {
         let query = Query(FileListQuery {
             tree: self.tree,
             environment: self.environment.clone(),
@@ -290,7 +290,7 @@ impl Revision {
         &self,
         api: &Arc<Api>,
         operator: Extension<Operator>,
-    ) -> Result<Markup, HttpError> {
+    ) -> Result<Html, HttpError> {
         let commit = self.record.commit;
         let mut having = api.consensus.tables().hosts_on(self.tree, &self.environment, commit);
         having.retain(|id| operator.can_read(id));
@@ -314,7 +314,7 @@ impl Revision {
             .query("view", view.as_str())
     }
 
-    fn next_page(&self, view: View, last: &str) -> Markup {
+    fn next_page(&self, view: View, last: &str) -> Html {
         let path = self.path(view).query("after", last);
         html! { p class="paging" { a rel="next" href=(path) { "Next page" } } }
     }
@@ -322,7 +322,7 @@ impl Revision {
 
 /// Renders the minions that are `having` a revision and those `lacking` it. `has_more` says that
 /// further minions may lack it.
-pub(super) fn minions(having: &[MinionId], lacking: &[MinionId], has_more: bool) -> Markup {
+pub(super) fn minions(having: &[MinionId], lacking: &[MinionId], has_more: bool) -> Html {
     html! {
         h2 { (plural(having.len(), "minion")) " on this revision" }
         p class="hint" { "The last successful run of at least one SLS has used this revision." }
@@ -337,7 +337,7 @@ pub(super) fn minions(having: &[MinionId], lacking: &[MinionId], has_more: bool)
     }
 }
 
-fn file_change(change: &FileChange) -> Markup {
+fn file_change(change: &FileChange) -> Html {
     let (tone, label) = match (&change.old, &change.new) {
         (None, _) => (Tone::Good, "added"),
         (Some(_), None) => (Tone::Bad, "removed"),
@@ -405,7 +405,7 @@ pub(super) mod tests {
 
     /// Returns the name and the body of each part of the page, with `text` in every untrusted
     /// field.
-    pub(crate) fn bodies(text: &str) -> [(&'static str, Markup); 4] {
+    pub(crate) fn bodies(text: &str) -> [(&'static str, Html); 4] {
         let revision = find("2", text).expect("a revision");
         let diff = Some(format!("@@ -0,0 +1 @@\n+{}\n", text.replace(['\n', '\r'], "x")));
         let change = FileChange { path: text.into(), old: None, new: Some(file(text)), diff };

@@ -17,7 +17,7 @@ use crate::titles::PlanOutline;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, JsonBody, PathPart};
 use saltern_api::routes::Api;
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
@@ -223,12 +223,7 @@ fn form_page(
 }
 
 /// Renders the form with the options for a rollout of `plan`. A patch run has no rollback.
-pub(super) fn form_body(
-    viewer: &Viewer,
-    plan: PlanId,
-    form: &RolloutForm,
-    is_patch: bool,
-) -> Markup {
+pub(super) fn form_body(viewer: &Viewer, plan: PlanId, form: &RolloutForm, is_patch: bool) -> Html {
     let default = RolloutRequest::new(plan);
     let waves: Vec<String> = default.waves.iter().map(ToString::to_string).collect();
     let budget = default.budget.to_string();
@@ -277,7 +272,7 @@ pub(super) fn preview_body(
     request: &RolloutRequest,
     preview: &RolloutPreview,
     request_id: RequestId,
-) -> Markup {
+) -> Html {
     // This id leaves out the minions that return for the plan while the user reads the preview.
     let plan = preview.plan;
     let minion_count: usize = preview.waves.iter().map(Vec::len).sum();

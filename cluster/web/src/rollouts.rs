@@ -15,7 +15,7 @@ use crate::titles::{PlanOutline, rollout_name, rollout_title};
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Operator, PathPart, Query};
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::rollout::{self, MayRollOut};
@@ -212,7 +212,7 @@ pub(super) fn show_body(
     plan: Result<&JobChanges, &HttpError>,
     now: LogicalTime,
     offers_undo: bool,
-) -> Markup {
+) -> Html {
     let has_stopped = view.summary.stop.is_some();
     html! {
         (live_section("rollout", html! {
@@ -237,7 +237,7 @@ pub(super) fn list_body(
     rollouts: &[RolloutSummary],
     plan_of: impl Fn(&RolloutSummary) -> Option<PlanOutline>,
     now: LogicalTime,
-) -> Markup {
+) -> Html {
     if rollouts.is_empty() {
         return html! {
             p class="empty" {
@@ -271,7 +271,7 @@ pub(super) fn list_body(
 }
 
 /// Renders the status of a rollout, its options, and the links to the commands that suit it.
-fn overview(viewer: &Viewer, view: &RolloutView, now: LogicalTime) -> Markup {
+fn overview(viewer: &Viewer, view: &RolloutView, now: LogicalTime) -> Html {
     let summary = &view.summary;
     let duration_or =
         |millis: u64, zero: &str| if millis == 0 { zero.to_owned() } else { human_millis(millis) };
@@ -331,7 +331,7 @@ fn overview(viewer: &Viewer, view: &RolloutView, now: LogicalTime) -> Markup {
 }
 
 /// Renders a link to the confirmation page of each command that suits the rollout's status.
-fn control_links(summary: &RolloutSummary) -> Markup {
+fn control_links(summary: &RolloutSummary) -> Html {
     let needed = summary.needed_control();
     let is_offered = |control| match control {
         RolloutControl::Approve { .. } | RolloutControl::Resume | RolloutControl::Unfreeze => {
@@ -361,7 +361,7 @@ fn control_links(summary: &RolloutSummary) -> Markup {
 
 /// Renders one wave of a rollout. Only a wave that has begun gets a table of its minions.
 /// `has_stopped` says that no further minion will start.
-fn wave_section(wave: &WaveView, has_stopped: bool) -> Markup {
+fn wave_section(wave: &WaveView, has_stopped: bool) -> Html {
     let state = match wave.status {
         WaveStatus::Pending if has_stopped => badge(Tone::Plain, "not begun"),
         WaveStatus::Pending => badge(Tone::Plain, wave.status),
@@ -407,7 +407,7 @@ fn is_failure(entry: &RolloutMinion) -> bool {
     entry.rank() == 0
 }
 
-fn minion_row(entry: &RolloutMinion, has_stopped: bool) -> Markup {
+fn minion_row(entry: &RolloutMinion, has_stopped: bool) -> Html {
     let tone = match entry.state {
         MinionState::Pending => Tone::Plain,
         MinionState::Applying | MinionState::RollingBack => Tone::Busy,
@@ -440,7 +440,7 @@ fn minion_row(entry: &RolloutMinion, has_stopped: bool) -> Markup {
 }
 
 /// Renders the status of a rollout, and whether it keeps minions frozen after its end.
-pub(super) fn status_badge(rollout: &RolloutSummary) -> Markup {
+pub(super) fn status_badge(rollout: &RolloutSummary) -> Html {
     let tone = match rollout.status {
         RolloutStatus::Running => Tone::Busy,
         RolloutStatus::Succeeded if rollout.skipped > 0 => Tone::Warn,
@@ -467,7 +467,7 @@ pub(super) fn status_badge(rollout: &RolloutSummary) -> Markup {
 }
 
 /// Renders how many of the minions have started to apply the plan, as a bar and as text.
-pub(super) fn progress_bar(rollout: &RolloutSummary) -> Markup {
+pub(super) fn progress_bar(rollout: &RolloutSummary) -> Html {
     let count = format!("{} of {}", rollout.changed, rollout.minions);
     html! {
         progress max=(rollout.minions.max(1)) value=(rollout.changed)

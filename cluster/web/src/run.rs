@@ -17,7 +17,7 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, JsonBody, Operator, PathPart, Query};
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::{Api, job, saved_command};
@@ -141,7 +141,7 @@ pub(super) async fn start_job(
 }
 
 /// Renders the links that repeat `job`, if it has ended. A plan is applied from its own page.
-pub(super) fn repeat_links(job: &JobSummary) -> Markup {
+pub(super) fn repeat_links(job: &JobSummary) -> Html {
     let path = Path::new("/ui/run").query("again", job.jid);
     let verb = if job.function == PLAN { "Plan" } else { "Run" };
 
@@ -222,7 +222,7 @@ async fn preview(
 }
 
 /// Renders the form with its buttons.
-pub(super) fn form_body(form: &JobForm) -> Markup {
+pub(super) fn form_body(form: &JobForm) -> Html {
     html! {
         form class="column" method="get" action="/ui/run" {
             (form.controls())
@@ -244,7 +244,7 @@ pub(super) fn confirm_body(
     form: &JobForm,
     preview: &Preview,
     [run_id, save_id]: [RequestId; 2],
-) -> Markup {
+) -> Html {
     let minions = &preview.minions;
     let edit_link = html! { a id="edit" class="button quiet" href=(form.edit_path()) { "Edit" } };
     let verb = if form.is_dry_run() { "Dry run" } else { "Run" };

@@ -12,7 +12,7 @@ use crate::session::{PostedForm, Viewer, redirect};
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, JsonBody, Operator, PathPart};
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::{Api, saved_command};
@@ -83,7 +83,7 @@ pub async fn delete(
 }
 
 /// Renders the saved `commands`. Each name leads to the preview of its job.
-pub(super) fn list_body(viewer: &Viewer, commands: &[SavedJob]) -> Markup {
+pub(super) fn list_body(viewer: &Viewer, commands: &[SavedJob]) -> Html {
     let is_admin = viewer.has_role(Role::Admin);
     let mut columns = vec!["Name", "Call", "~Target", "~Saved by"];
     columns.extend(is_admin.then_some("Action"));
@@ -114,7 +114,7 @@ pub(super) fn list_body(viewer: &Viewer, commands: &[SavedJob]) -> Markup {
 }
 
 /// Renders the form that saves `job` under a name.
-pub(super) fn save_form(viewer: &Viewer, job: &JobForm, request_id: RequestId) -> Markup {
+pub(super) fn save_form(viewer: &Viewer, job: &JobForm, request_id: RequestId) -> Html {
     html! {
         details class="column more" {
             summary id="save-as" { "Save this job" }
@@ -131,7 +131,7 @@ pub(super) fn save_form(viewer: &Viewer, job: &JobForm, request_id: RequestId) -
 }
 
 /// Renders the saved job that is about to be deleted, and the form that deletes it.
-pub(super) fn deletion_body(viewer: &Viewer, command: &SavedJob, request_id: RequestId) -> Markup {
+pub(super) fn deletion_body(viewer: &Viewer, command: &SavedJob, request_id: RequestId) -> Html {
     html! {
         p class="call" { (code(command.call_text())) }
         dl class="facts" {

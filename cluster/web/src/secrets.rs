@@ -5,7 +5,7 @@ use crate::layout::{Freshness, Page, Tab};
 use crate::session::Viewer;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::HttpError;
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, pillar};
@@ -30,7 +30,7 @@ pub async fn list(
 }
 
 /// Renders `secrets` at the cluster time `now`.
-pub(super) fn list_body(secrets: &[SecretRecord], now: LogicalTime) -> Markup {
+pub(super) fn list_body(secrets: &[SecretRecord], now: LogicalTime) -> Html {
     let rows = html! {
         @for secret in secrets {
             tr {

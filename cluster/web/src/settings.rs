@@ -6,7 +6,7 @@ use crate::layout::{Freshness, Page, Tab, all_events};
 use crate::session::Viewer;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::HttpError;
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, config};
@@ -34,7 +34,7 @@ pub async fn show(
 }
 
 /// Renders the settings that differ from their defaults, and then the others.
-pub(super) fn body(settings: &Settings) -> Markup {
+pub(super) fn body(settings: &Settings) -> Html {
     let defaults = serde_json::json!(Settings::default());
     let values = serde_json::json!(settings);
     let mut entries: Vec<(&String, &Value)> = values.as_object().into_iter().flatten().collect();

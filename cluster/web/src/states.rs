@@ -12,7 +12,7 @@ use crate::session::Viewer;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Operator};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, changes};
@@ -78,7 +78,7 @@ pub async fn drift(
 }
 
 /// Renders the form of the page Drift, which checks minions by making a plan for them.
-pub(super) fn check_form(viewer: &Viewer, request_id: RequestId) -> Markup {
+pub(super) fn check_form(viewer: &Viewer, request_id: RequestId) -> Html {
     html! {
         form class="row" method="post" action="/ui/plan" {
             (change_fields(viewer, request_id))
@@ -98,7 +98,7 @@ pub(super) fn returns_state_results(function: &str) -> bool {
 
 /// Renders the results of a job with one entry for each distinct change, and the minions that
 /// share it.
-pub(super) fn distinct_changes(job: &JobChanges) -> Markup {
+pub(super) fn distinct_changes(job: &JobChanges) -> Html {
     // A plan is a dry run whose changes can be applied later. Offer it only if it changes
     // something.
     let plan = job.plan_with_changes();
@@ -159,7 +159,7 @@ pub(super) fn distinct_changes(job: &JobChanges) -> Markup {
 
 /// Renders the distinct changes of `plan` for the page of its rollout. All but the first are
 /// folded, so that the waves stay within reach.
-pub(super) fn planned_changes(plan: &JobChanges) -> Markup {
+pub(super) fn planned_changes(plan: &JobChanges) -> Html {
     let changes = failures_first(plan);
     let failures = changes.iter().filter(|change| change.state.status.is_failure()).count();
     let (shown, folded) = changes.split_at(changes.len().min(failures.max(ENTRIES_SHOWN)));
@@ -187,12 +187,12 @@ fn failures_first(job: &JobChanges) -> Vec<&GroupedChange> {
     changes
 }
 
-fn change_entry(job: &JobChanges, change: &GroupedChange) -> Markup {
+fn change_entry(job: &JobChanges, change: &GroupedChange) -> Html {
     state_entry(&change.state, Some(minion_links(job, &change.minions)))
 }
 
 /// Renders the revisions of `job` as links to their pages.
-fn revision_links(job: &JobChanges) -> Markup {
+fn revision_links(job: &JobChanges) -> Html {
     let files = job.revisions.files.iter().map(|entry| (TreeKind::Files, entry));
     let pillar = job.revisions.pillar.iter().map(|entry| (TreeKind::Pillar, entry));
 
@@ -207,7 +207,7 @@ fn revision_links(job: &JobChanges) -> Markup {
 }
 
 /// Renders one minion's return as a list of states. Returns `None` if it holds no state results.
-pub(super) fn state_results(value: &Value) -> Option<Markup> {
+pub(super) fn state_results(value: &Value) -> Option<Html> {
     let mut states = parse_state_results(value).filter(|states| !states.is_empty())?;
     if states.len() > ENTRIES_MAX {
         states.sort_by_key(|state| !state.status.is_failure());
@@ -231,7 +231,7 @@ pub(super) fn state_results(value: &Value) -> Option<Markup> {
 
 /// Renders the states of one minion's return that failed, then those that changed or would change,
 /// and counts the rest. Returns `None` if the return holds no state results.
-pub(super) fn notable_results(value: &Value) -> Option<Markup> {
+pub(super) fn notable_results(value: &Value) -> Option<Html> {
     let mut states = parse_state_results(value).filter(|states| !states.is_empty())?;
     let total = states.len();
     states.retain(|state| state.status != StateStatus::Unchanged);
@@ -246,7 +246,7 @@ pub(super) fn notable_results(value: &Value) -> Option<Markup> {
 }
 
 /// Renders a summary of the latest drift checks, and a section for each distinct finding.
-fn drift_body(checks: &[Drift], now: LogicalTime) -> Markup {
+fn drift_body(checks: &[Drift], now: LogicalTime) -> Html {
     let drifted: Vec<&Drift> = checks.iter().filter(|check| check.has_drift()).collect();
     let with_leftovers: Vec<&Drift> = checks.iter().filter(|check| check.has_leftovers()).collect();
     let groups = equal_findings(checks);
@@ -306,8 +306,8 @@ fn equal_findings(checks: &[Drift]) -> Vec<Vec<&Drift>> {
 }
 
 /// Renders the findings that all checks of `group` have in common.
-fn drift_section(group: &[&Drift], now: LogicalTime) -> Markup {
-    let Some(drift) = group.first() else { return Markup::default() };
+fn drift_section(group: &[&Drift], now: LogicalTime) -> Html {
+    let Some(drift) = group.first() else { return Html::default() };
 
     html! {
         section {
@@ -348,7 +348,7 @@ fn count_minions<'a>(checks: impl IntoIterator<Item = &'a Drift>) -> String {
 }
 
 /// Renders the result of one state. `minions` is shown between the heading and the details.
-fn state_entry(state: &StateSummary, minions: Option<Markup>) -> Markup {
+fn state_entry(state: &StateSummary, minions: Option<Html>) -> Html {
     let tone = match state.status {
         _ if state.is_drift() || state.in_undone_run => Tone::Warn,
         StateStatus::Failed | StateStatus::Refused => Tone::Bad,
@@ -379,7 +379,7 @@ fn state_entry(state: &StateSummary, minions: Option<Markup>) -> Markup {
 }
 
 /// Renders one leftover. `minions` is shown below its heading.
-fn leftover_entry(leftover: &Leftover, minions: Option<Markup>) -> Markup {
+fn leftover_entry(leftover: &Leftover, minions: Option<Html>) -> Html {
     let heading = format!("{} {}", leftover.kind.as_str(), leftover.name);
 
     html! {
@@ -395,7 +395,7 @@ fn leftover_entry(leftover: &Leftover, minions: Option<Markup>) -> Markup {
 }
 
 /// Renders the details of a state's result, with added and removed lines in colour.
-fn state_details(state: &StateSummary) -> Markup {
+fn state_details(state: &StateSummary) -> Html {
     // The report ends with what was not undone, so it must not be cut short.
     if state.is_undo_report() {
         return html! { pre { (state.comment) } };
@@ -410,7 +410,7 @@ fn state_details(state: &StateSummary) -> Markup {
 }
 
 /// Renders `lines`, with the added and the removed ones in colour.
-pub(super) fn diff_lines<'a>(lines: impl Iterator<Item = &'a str>) -> Markup {
+pub(super) fn diff_lines<'a>(lines: impl Iterator<Item = &'a str>) -> Html {
     html! {
         pre {
             @for line in lines {
@@ -430,7 +430,7 @@ fn diff_class(line: &str) -> Option<&'static str> {
 }
 
 /// Renders the number of `minions`, followed by links to their results in `job`.
-fn minion_links(job: &JobChanges, minions: &[MinionId]) -> Markup {
+fn minion_links(job: &JobChanges, minions: &[MinionId]) -> Html {
     let entries = job.changes.len() + job.errors.len() + job.leftovers.len();
     let names_max = (NAMES_MAX / entries.max(1)).clamp(NESTED_ITEMS_MAX, ITEMS_MAX);
 
@@ -446,8 +446,8 @@ fn minion_links(job: &JobChanges, minions: &[MinionId]) -> Markup {
 fn render_first<T>(
     limit: usize,
     items: impl ExactSizeIterator<Item = T>,
-    render: impl Fn(T) -> Markup,
-) -> Markup {
+    render: impl Fn(T) -> Html,
+) -> Html {
     let omitted = items.len().saturating_sub(limit);
 
     html! {

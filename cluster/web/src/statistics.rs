@@ -13,7 +13,7 @@ use crate::time_range::{RangeParameters, range_controls};
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Operator, Query};
 use saltern_api::routes::Api;
 use saltern_api::routes::extract::Fresh;
@@ -94,7 +94,7 @@ async fn read(
 }
 
 /// Renders the form that selects the minions, their graphs, and their rankings.
-pub(super) fn body(parameters: &Parameters, group: &Group, now: LogicalTime) -> Markup {
+pub(super) fn body(parameters: &Parameters, group: &Group, now: LogicalTime) -> Html {
     let statistics = &group.statistics;
     let page = Path::new("/ui/statistics");
     let kept = [("target", parameters.target.as_str())];
@@ -118,7 +118,7 @@ pub(super) fn body(parameters: &Parameters, group: &Group, now: LogicalTime) -> 
 }
 
 /// Renders the form that changes `target`, and keeps the parameters `kept`.
-fn target_form(target: &str, kept: &[Field<'_>]) -> Markup {
+fn target_form(target: &str, kept: &[Field<'_>]) -> Html {
     html! {
         form class="row filters" method="get" role="search" action="/ui/statistics" {
             (target_field(target))

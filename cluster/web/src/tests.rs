@@ -232,7 +232,7 @@ pub(super) fn job_of_rollout(text: &str) -> JobSummary {
     JobSummary { cause: Some(saltern_wire::event::Cause::of(rule)), ..job_summary(text) }
 }
 
-fn job_list(jobs: Vec<JobSummary>) -> Markup {
+fn job_list(jobs: Vec<JobSummary>) -> Html {
     let page = JobPage { jobs, next: None, omits_scheduled: false };
     jobs::list_body(&viewer("alice"), &page, &Operations::default(), &Default::default(), NOW)
 }
@@ -405,7 +405,7 @@ pub(super) fn rollout_view(text: &str) -> RolloutView {
 
 /// Returns the name and body of each page of the web UI, with `text` in every field that comes from
 /// outside. Tests use this to check that untrusted text is escaped.
-fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
+fn bodies(text: &str) -> Vec<(&'static str, Html)> {
     let user = viewer(text);
     let request_id = RequestId::from_bytes([1; 16]);
 
@@ -465,13 +465,13 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
 }
 
 /// Returns the sign-in page with every way of signing in, after a wrong password.
-fn sign_in_body(text: &str) -> Markup {
+fn sign_in_body(text: &str) -> Html {
     let methods = LoginMethods { password: PasswordProvider::ALL.into(), oidc: true };
     let form = login::Form::Password { provider: text, user: text };
     login::body(text, &methods, text, Some(login::Failure { form, message: text }))
 }
 
-fn key_list(viewer: &Viewer, keys: &[KeyView]) -> Markup {
+fn key_list(viewer: &Viewer, keys: &[KeyView]) -> Html {
     keys::list_body(viewer, keys, &keys::Parameters::default(), NOW).expect("a page")
 }
 
@@ -708,7 +708,7 @@ fn a_user_is_offered_only_the_actions_of_their_role() {
 
     // So does starting one.
     let empty_page =
-        Page { title: "x", tab: Tab::Jobs, freshness: None, stream: None, body: Markup::default() };
+        Page { title: "x", tab: Tab::Jobs, freshness: None, stream: None, body: Html::default() };
     let navigation = |role| empty_page.render(Some(&user(role)), &[]).into_string();
     assert!(navigation(Role::Operator).contains("/ui/run"));
     assert!(!navigation(Role::Viewer).contains("/ui/run"));
@@ -759,7 +759,7 @@ fn no_page_shows_the_internal_keywords_of_a_job() {
     view.summary.keywords.insert("__healthy_for__".to_owned(), Value::from(0.0));
 
     let page = jobs::show_body(&viewer("x"), &view, None, &Default::default(), NOW, false);
-    for html in [page, job_list(vec![view.summary])].map(Markup::into_string) {
+    for html in [page, job_list(vec![view.summary])].map(Html::into_string) {
         assert!(html.contains("x=") && !html.contains("__healthy_for__"), "{html}");
     }
 }

@@ -6,7 +6,7 @@
 use crate::components::timestamp;
 use crate::forms::{Field, hidden_fields, invalid, non_empty, text_field};
 use crate::html::Path;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::HttpError;
 use saltern_api::routes::statistics::Period;
 use saltern_wire::{LogicalTime, cast, duration};
@@ -77,7 +77,7 @@ pub(super) fn range_controls(
     now: LogicalTime,
     page: &Path,
     kept: &[Field<'_>],
-) -> Markup {
+) -> Html {
     let mut base = page.clone();
     for &(name, value) in kept.iter().filter(|(_, value)| !value.is_empty()) {
         base = base.query(name, value);

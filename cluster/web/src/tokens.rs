@@ -14,7 +14,7 @@ use crate::session::{PostedForm, Viewer, redirect};
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, JsonBody, Operator, PathPart};
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::{Api, token};
@@ -175,7 +175,7 @@ pub async fn revoke(
 }
 
 /// Renders `tokens`, sorted by name.
-pub(super) fn list_body(tokens: &[TokenRecord]) -> Markup {
+pub(super) fn list_body(tokens: &[TokenRecord]) -> Html {
     if tokens.is_empty() {
         return html! { p class="empty" { "There are no API tokens." } };
     }
@@ -205,7 +205,7 @@ pub(super) fn list_body(tokens: &[TokenRecord]) -> Markup {
 }
 
 /// Renders the access rules as the file that `saltern access export` writes.
-fn rules_body(access: &AccessRules) -> Markup {
+fn rules_body(access: &AccessRules) -> Html {
     html! {
         p class="hint" {
             "Access rules give permissions to the users of LDAP, PAM, OpenID Connect and the Unix "
@@ -223,7 +223,7 @@ fn rules_body(access: &AccessRules) -> Markup {
 }
 
 /// Renders the form that creates a token.
-pub(super) fn form_body(viewer: &Viewer, form: &TokenForm, request_id: RequestId) -> Markup {
+pub(super) fn form_body(viewer: &Viewer, form: &TokenForm, request_id: RequestId) -> Html {
     // Browsers send each line break as CR LF, and a page would show the CR as a hidden character.
     let patterns = |name: &'static str, label: &str, value: &str| {
         lines_field(name, label, &value.replace("\r\n", "\n"), 2)
@@ -259,7 +259,7 @@ pub(super) fn form_body(viewer: &Viewer, form: &TokenForm, request_id: RequestId
 }
 
 /// Renders a new token with its secret.
-pub(super) fn created_body(created: &NewToken) -> Markup {
+pub(super) fn created_body(created: &NewToken) -> Html {
     html! {
         p class="alert warn" { "Copy the token now. It is shown only once." }
         pre id="new-token" { (created.token.as_deref().unwrap_or_default()) }
@@ -279,7 +279,7 @@ pub(super) fn revocation_body(
     record: &TokenRecord,
     is_own: bool,
     request_id: RequestId,
-) -> Markup {
+) -> Html {
     html! {
         (facts(record))
         @if is_own {
@@ -303,7 +303,7 @@ pub(super) fn revocation_body(
     }
 }
 
-fn facts(record: &TokenRecord) -> Markup {
+fn facts(record: &TokenRecord) -> Html {
     html! {
         dl class="facts" {
             (fact("Name", &record.name))
@@ -316,7 +316,7 @@ fn facts(record: &TokenRecord) -> Markup {
     }
 }
 
-fn minions(grant: &Grant) -> Markup {
+fn minions(grant: &Grant) -> Html {
     if grant.read_scope().is_unrestricted() {
         return html! { "all" };
     }
@@ -324,7 +324,7 @@ fn minions(grant: &Grant) -> Markup {
     html! { @if targets.is_empty() { "none" } @else { (code(targets.join(", "))) } }
 }
 
-fn permissions(grant: &Grant) -> Markup {
+fn permissions(grant: &Grant) -> Html {
     match grant.role {
         Role::Viewer => html! { "read" },
         Role::Operator => code(grant.permissions().join(", ")),

@@ -12,7 +12,7 @@ use crate::session::{PostedForm, Viewer};
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Operator, PathPart};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, undo};
@@ -58,7 +58,7 @@ pub async fn plan(
 }
 
 /// Renders the link that begins the undo of the job or rollout `id`.
-pub(super) fn link(id: JobId) -> Markup {
+pub(super) fn link(id: JobId) -> Html {
     html! { a id="undo" class="button quiet" href=(undo_path(id)) { "Undo…" } }
 }
 
@@ -68,7 +68,7 @@ pub(super) fn form_body(
     id: JobId,
     scope: &UndoScope,
     request_id: RequestId,
-) -> Markup {
+) -> Html {
     let minions: Vec<MinionId> = scope.minions.iter().cloned().collect();
 
     html! {

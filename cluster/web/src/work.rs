@@ -11,7 +11,7 @@ use crate::orchestrations;
 use crate::titles::{job_title, rollout_name};
 use axum::Extension;
 use axum::extract::State;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Operator, Query};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, job, orchestration, rollout};
@@ -98,7 +98,7 @@ impl Work {
     }
 
     /// Describes the rollouts and orchestrations that wait for an operator, each with its id.
-    pub(super) fn warnings(&self) -> Vec<(String, Markup)> {
+    pub(super) fn warnings(&self) -> Vec<(String, Html)> {
         let mut warnings = Vec::new();
 
         for rollout in &self.rollouts {
@@ -127,7 +127,7 @@ impl Work {
     }
 
     /// Renders what is running and what ended last, side by side.
-    pub(super) fn render(&self, now: LogicalTime) -> Markup {
+    pub(super) fn render(&self, now: LogicalTime) -> Html {
         html! {
             div class="pair dense" {
                 div {
@@ -148,7 +148,7 @@ impl Work {
         }
     }
 
-    fn running(&self, now: LogicalTime) -> Markup {
+    fn running(&self, now: LogicalTime) -> Html {
         let rollouts = self.rollouts.iter().filter(|rollout| rollout.ended.is_none());
         let mut ids: Vec<JobId> = rollouts.take(ROWS_MAX).map(|rollout| rollout.id).collect();
         ids.extend(self.orchestrations.iter().map(|summary| summary.jid));
@@ -181,7 +181,7 @@ impl Work {
         table(caption, &COLUMNS, html! { @for row in rows { (row) } })
     }
 
-    fn recent(&self, now: LogicalTime) -> Markup {
+    fn recent(&self, now: LogicalTime) -> Html {
         if self.recent_jobs.is_empty() {
             return html! { p class="empty" { "No job has ended recently." } };
         }
@@ -191,7 +191,7 @@ impl Work {
         table("Jobs that have ended, newest first", &COLUMNS, rows)
     }
 
-    fn entry_rows(&self, entry: &JobEntry<'_>, now: LogicalTime) -> Markup {
+    fn entry_rows(&self, entry: &JobEntry<'_>, now: LogicalTime) -> Html {
         match entry {
             JobEntry::Job(job) => {
                 let name = html! { a href=(job_path(job.jid)) { (job_title(job)) } };
@@ -226,7 +226,7 @@ fn operation_id(job: &JobSummary) -> Option<JobId> {
     }
 }
 
-fn operation_rows(operation: &OperationRow, jobs: &[&JobSummary], now: LogicalTime) -> Markup {
+fn operation_rows(operation: &OperationRow, jobs: &[&JobSummary], now: LogicalTime) -> Html {
     let started = age(operation.started, now);
     html! {
         (row(&operation.link(), &started, &operation.status, &operation.progress))
@@ -234,7 +234,7 @@ fn operation_rows(operation: &OperationRow, jobs: &[&JobSummary], now: LogicalTi
     }
 }
 
-fn row(name: &Markup, started: &Markup, status: &Markup, progress: &Markup) -> Markup {
+fn row(name: &Html, started: &Html, status: &Html, progress: &Html) -> Html {
     html! {
         tr {
             th scope="row" { (name) }

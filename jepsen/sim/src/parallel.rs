@@ -195,7 +195,9 @@ pub fn check_determinism(all: &[Options]) -> Vec<SimOutcome> {
     let twice: Vec<Options> = all.iter().flat_map(|options| [*options, *options]).collect();
     let outcomes = run_all(&twice, |_| ());
     let pairs = outcomes
-        .chunks_exact(2)
+        .as_chunks::<2>()
+        .0
+        .iter()
         .filter(|pair| pair[0] != pair[1] || !pair[0].violations.is_empty());
     pairs
         .map(|pair| {

@@ -136,7 +136,7 @@ impl SimEntropy {
     /// combination gives different bytes.
     pub fn new(seed: u64, machine: u64, boot: u64) -> Self {
         let mut key = [0; 32];
-        for (slot, number) in key.chunks_exact_mut(8).zip([seed, machine, boot]) {
+        for (slot, number) in key.as_chunks_mut::<8>().0.iter_mut().zip([seed, machine, boot]) {
             slot.copy_from_slice(&number.to_le_bytes());
         }
         Self { source: Mutex::new(ChaCha8Rng::from_seed(key)) }

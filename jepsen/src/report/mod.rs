@@ -15,7 +15,7 @@ pub mod results;
 pub mod series;
 
 use crate::check::{Verdict, Violation, availability, describe_read};
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_drill::markup::html_page;
 use saltern_drill::timeline::{Series, draw};
 use saltern_fleet::measure::Spread;
@@ -88,7 +88,7 @@ pub fn page(run: &Run<'_>) -> String {
 
 /// Renders the top of the report: the run's parameters (such as its seed), its operation count and
 /// duration, and the command that repeats it.
-fn summary(run: &Run<'_>, series: &Series) -> Markup {
+fn summary(run: &Run<'_>, series: &Series) -> Html {
     let client_operations =
         run.operations.iter().filter(|operation| operation.op.is_client_request());
     let total = client_operations.clone().count();
@@ -108,7 +108,7 @@ fn summary(run: &Run<'_>, series: &Series) -> Markup {
 }
 
 /// Renders the violations, each with the operations that are evidence for it.
-fn anomalies(run: &Run<'_>) -> Markup {
+fn anomalies(run: &Run<'_>) -> Html {
     // Serialising the history is expensive, and a run without violations does not need it.
     let mut history: Vec<HistoryLine> = Vec::new();
     if !run.violations.is_empty() {
@@ -194,7 +194,7 @@ fn evidence(violation: &Violation, history: &[HistoryLine]) -> Vec<String> {
 }
 
 /// Renders the outcomes and latencies of each kind of operation.
-fn operations_table(operations: &[Operation]) -> Markup {
+fn operations_table(operations: &[Operation]) -> Html {
     let columns = ["kind", "carried out", "refused", "unknown", "p50", "p90", "p99", "longest"];
     let rows = html! {
         @for (kind, [succeeded, refused, unknown], latency) in series::operation_summaries(operations) {
@@ -211,7 +211,7 @@ fn operations_table(operations: &[Operation]) -> Markup {
 }
 
 /// Renders how often each kind of fault was injected, and how often its effect was observed.
-fn faults_table(operations: &[Operation]) -> Markup {
+fn faults_table(operations: &[Operation]) -> Html {
     let mut faults: BTreeMap<String, (usize, usize)> = BTreeMap::new();
     for operation in operations {
         if let Op::Strike { strike, .. } = &operation.op {
@@ -230,7 +230,7 @@ fn faults_table(operations: &[Operation]) -> Markup {
 }
 
 /// Renders how long writes and minions were unavailable after each kind of fault.
-fn availability_table(operations: &[Operation]) -> Markup {
+fn availability_table(operations: &[Operation]) -> Html {
     let measured = availability::measure(operations);
     let row = |label: &str, gaps_ms: &[u64]| {
         html! {
@@ -253,7 +253,7 @@ fn availability_table(operations: &[Operation]) -> Markup {
 }
 
 /// Renders a section with a heading and a table of `rows` under these column titles.
-fn table_section(heading: &str, columns: &[&str], rows: Markup) -> Markup {
+fn table_section(heading: &str, columns: &[&str], rows: Html) -> Html {
     html! {
         section {
             h2 { (heading) }
@@ -268,7 +268,7 @@ fn table_section(heading: &str, columns: &[&str], rows: Markup) -> Markup {
 }
 
 /// Renders four cells with the p50, p90, p99 and maximum of a duration in milliseconds.
-fn percentile_cells(spread: Option<Spread>) -> Markup {
+fn percentile_cells(spread: Option<Spread>) -> Html {
     html! {
         @if let Some(spread) = spread {
             @for millis in [spread.p50, spread.p90, spread.p99, spread.max] {

@@ -36,9 +36,10 @@ impl OidcProvider {
         check_command_output("openssl req", &made, 0, &[])?;
 
         let missing = "cannot start oidc-provider; run ops/setup --services";
-        let mut process = Command::new("node")
+        let cache = saltern_lab::ssh::cache_dir()?;
+        let mut process = Command::new(cache.join("node-tools/node"))
             .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/access/oidc_provider.mjs"))
-            .arg(saltern_lab::ssh::cache_dir()?.join("oidc-provider"))
+            .arg(cache.join("oidc-provider"))
             .arg(dir.path())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

@@ -7,7 +7,6 @@
 use crate::agent::{AgentHandle, Status};
 use saltern_wire::session::KeyStatus;
 use sd_notify::NotifyState;
-use std::convert::Infallible;
 use std::time::Duration;
 
 /// The time between status updates if no watchdog is configured. A watchdog can only shorten it.
@@ -15,7 +14,7 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Sends systemd a watchdog ping and a status line periodically, as long as the agent responds.
 /// Never returns, and does nothing if the minion was not started by systemd.
-pub(super) async fn feed(agent: &AgentHandle) -> Infallible {
+pub(super) async fn feed(agent: &AgentHandle) -> ! {
     feed_with(|| async move {
         agent.ping_loop().await;
         status_line(&agent.status())
@@ -25,9 +24,9 @@ pub(super) async fn feed(agent: &AgentHandle) -> Infallible {
 
 /// Sends systemd a watchdog ping periodically, each time after `probe` has returned a status line.
 /// Never returns, and does nothing if the minion was not started by systemd.
-pub(super) async fn feed_with<F: Future<Output = String>>(probe: impl Fn() -> F) -> Infallible {
+pub(super) async fn feed_with<F: Future<Output = String>>(probe: impl Fn() -> F) -> ! {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     }
 
     // Ping twice as often as required, so that one late response does not trigger the watchdog.

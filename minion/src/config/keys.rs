@@ -7,7 +7,7 @@ use saltern_config_loader::salt::Role;
 use saltern_config_loader::{KeySet, Schema};
 use saltern_repository::remote::{Backend, Locations, Password, RefType, RemoteEntry};
 use saltern_wire::config::list_items;
-use saltern_wire::value::from_yaml;
+use saltern_wire::value::{deserialize_yaml_value, from_yaml};
 use saltern_wire::{Map, Value};
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
@@ -51,6 +51,7 @@ saltern_config_loader::keys! {
             /// Custom grains. They override the grains that the minion detects, but `id` and
             /// `saltern_version` cannot be set. The grains of several files are merged by name.
             #[key(Mapping, default = "{}", example = "{role: web}")]
+            #[serde(deserialize_with = "deserialize_yaml_value")]
             grains: Map,
 
             /// The region that this minion is in. The minion prefers masters with the same
@@ -210,6 +211,7 @@ saltern_config_loader::keys! {
             /// restrict which minions may read a result. The mappings of several files are merged
             /// by name.
             #[key(Mapping, default = "{}", example = "{network.ip_addrs: [eth0]}")]
+            #[serde(deserialize_with = "deserialize_yaml_value")]
             mine_functions: Value,
 
             /// The time between two updates of the mine, in minutes. With 0, the minion updates it
@@ -227,12 +229,14 @@ saltern_config_loader::keys! {
                 default = "{}",
                 example = "{highstate: {function: state.apply, hours: 1, splay: 600}}"
             )]
+            #[serde(deserialize_with = "deserialize_yaml_value")]
             schedule: Map,
 
             /// The beacons that watch the host and send events, by name, as in Salt. An entry hides
             /// the pillar's entry of the same name. The entries of several files are merged by
             /// name.
             #[key(Mapping, default = "{}", example = "{diskusage: [{/: 90%}, {interval: 60}]}")]
+            #[serde(deserialize_with = "deserialize_yaml_value")]
             beacons: Map,
         }
 
@@ -281,6 +285,7 @@ saltern_config_loader::keys! {
                 default = "{}",
                 example = "{ssh: /usr/lib/nagios/plugins/check_ssh localhost}"
             )]
+            #[serde(deserialize_with = "deserialize_yaml_value")]
             statistics_nagios_checks: Map,
 
             /// The directory whose executable files run as Munin plugins for each sample. The path
@@ -422,6 +427,7 @@ saltern_config_loader::keys! {
             /// The defaults for the flags of `salt-call`, under the names that they have in Salt's
             /// configuration.
             #[key(Mapping, default = "{}", example = "{state_output: changes}")]
+            #[serde(deserialize_with = "deserialize_yaml_value")]
             cli_defaults: Map,
 
             /// Whether the next state run performs the owed states: those that `watch`, `listen` or
@@ -449,6 +455,7 @@ saltern_config_loader::keys! {
             /// Named targets for top files and the `match` functions. The cluster's setting
             /// `nodegroups` overrides a group of the same name, except in a local run.
             #[key(Mapping, default = "{}", example = "{web: 'G@role:web'}")]
+            #[serde(deserialize_with = "deserialize_yaml_value")]
             nodegroups: Map,
 
             /// The path of the top file in each environment, for states and for pillar. The
@@ -490,11 +497,13 @@ saltern_config_loader::keys! {
             /// templates of managed files. The cluster's setting overrides this key, except in a
             /// local run.
             #[key(Mapping, default = "{}", example = "{trim_blocks: true}")]
+            #[serde(deserialize_with = "deserialize_yaml_value")]
             jinja_env: Map,
 
             /// The options of Jinja, such as `trim_blocks`, for state and pillar files other
             /// than top files. The cluster's setting overrides this key, except in a local run.
             #[key(Mapping, default = "{}", example = "{trim_blocks: true, lstrip_blocks: true}")]
+            #[serde(deserialize_with = "deserialize_yaml_value")]
             jinja_sls_env: Map,
 
             /// Whether `trim_blocks` is on in both `jinja_env` and `jinja_sls_env`. The cluster's
@@ -538,11 +547,13 @@ saltern_config_loader::keys! {
             /// The directories of the local state tree, for each environment. They are used with
             /// `file_client: local` and by `salt-call --local`. Paths must be absolute.
             #[key(Mapping, default = "{base: [/srv/salt]}")]
+            #[serde(deserialize_with = "deserialize_yaml_value")]
             file_roots: Map,
 
             /// The directories of the local pillar tree, for each environment. They are used with
             /// `file_client: local` and by `salt-call --local`. Paths must be absolute.
             #[key(Mapping, default = "{base: [/srv/pillar]}")]
+            #[serde(deserialize_with = "deserialize_yaml_value")]
             pillar_roots: Map,
 
             /// Absolute paths outside `file_roots` that symbolic links in `file_roots` may point
@@ -792,6 +803,7 @@ saltern_config_loader::keys! {
 
             /// Additional keys of Salt's configuration. Modules and `config.get` can read them.
             #[key(Mapping, default = "{}", example = "{mysql.host: db.example.org}")]
+            #[serde(deserialize_with = "deserialize_yaml_value")]
             salt_options: Map,
 
             /// Whether the minion refuses every job that may change this host. Use it to try
@@ -831,6 +843,7 @@ impl Schema for MinionKeys {
         let options = serde_saphyr::options! {
             legacy_octal_numbers: true,
             strict_booleans: true,
+            coerce_quoted_scalars: true,
             non_finite_float_policy: serde_saphyr::NonFiniteFloatPolicy::AsString,
         };
         let mut keys: Self = serde_saphyr::from_str_with_options(text, options)?;

@@ -8,7 +8,7 @@
 //! because they never expire and a wrong clock should not lock the operator out.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -18,6 +18,7 @@ use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 use saltern_api_types::ALPN_CLUSTER_CA;
+use saltern_system::tls::crypto_provider;
 use saltern_wire::crypto::{Fingerprint, PublicKey};
 use std::path::Path;
 use std::sync::Arc;
@@ -89,7 +90,7 @@ pub enum TrustError {
 /// Fails if the CA file cannot be read or has no valid certificate, or if rustls rejects the
 /// settings.
 pub fn client(trust: &Trust<'_>) -> Result<ClientConfig, TrustError> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = crypto_provider();
     let builder =
         ClientConfig::builder_with_details(provider.clone(), Arc::new(FixedValidationTime))
             .with_protocol_versions(&[&TLS13])?;

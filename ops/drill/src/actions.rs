@@ -579,8 +579,7 @@ impl StepExecutor {
     /// Submits jobs for the revoked `minion` forever, through each master in turn. The masters are
     /// expected to refuse them.
     async fn submit_jobs_for_revoked(&self, minion: &str) {
-        for round in 0_usize.. {
-            let master = self.masters[round % self.masters.len()].clone();
+        for master in self.masters.iter().cloned().cycle() {
             let job = jobs::job(TargetKind::List, minion, "test.ping", &[] as &[Value]);
             let job = SubmitJobRequest { ttl_ms: Some(2_000), ..job };
             probe::submit_and_follow(self.context.clone(), JobKind::Revoked, master, job).await;

@@ -3,12 +3,12 @@
 //! Reports are written with maud's `html!`, which escapes every value. This module additionally
 //! replaces control characters with `?`, because XML does not allow them.
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 /// Renders a self-contained HTML page that has `content` as its main element.
 ///
 /// `stylesheet` is embedded without escaping, so it must be part of the program.
-pub fn html_page(title: &str, stylesheet: &'static str, content: Markup) -> String {
+pub fn html_page(title: &str, stylesheet: &'static str, content: Html) -> String {
     let page = html! {
         (DOCTYPE) "\n"
         html lang="en" {
@@ -16,7 +16,7 @@ pub fn html_page(title: &str, stylesheet: &'static str, content: Markup) -> Stri
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 title { (title) }
-                style { "\n" (PreEscaped(stylesheet)) }
+                style { "\n" (Html::from_already_escaped_const(stylesheet)) }
             }
             body { main { (content) } }
         }
@@ -33,7 +33,7 @@ pub fn escape_xml(text: &str) -> String {
 }
 
 /// Replaces all control characters except line feeds and tabs with `?`.
-fn replace_control_characters(markup: Markup) -> String {
+fn replace_control_characters(markup: Html) -> String {
     let is_forbidden = |c: char| c.is_control() && c != '\n' && c != '\t';
     markup.into_string().replace(is_forbidden, "?")
 }

@@ -27,20 +27,15 @@ pub struct MissingBinary {
 }
 
 impl Binaries {
-    /// Finds all programs in the directory of the running program or in its parent. The parent is
-    /// where Cargo puts them when the running program is a test.
+    /// Finds all programs in the directory of the running program. For a test, that is the
+    /// directory of its Cargo profile.
     ///
     /// Fails if any program is missing.
     pub fn find() -> Result<Self, MissingBinary> {
-        let exe = std::env::current_exe().unwrap_or_default();
-        let exe_dir = exe.parent().unwrap_or(Path::new(".")).to_path_buf();
-        let parent_dir = exe_dir.parent().unwrap_or(Path::new(".")).to_path_buf();
+        let dir = programs_dir();
         let find = |name: &'static str| {
-            let candidates = [exe_dir.join(name), parent_dir.join(name)];
-            let found = candidates
-                .into_iter()
-                .find(|path| path.is_file() && !path.with_file_name("").ends_with("deps"));
-            found.ok_or_else(|| MissingBinary { name, dir: exe_dir.clone() })
+            let path = dir.join(name);
+            if path.is_file() { Ok(path) } else { Err(MissingBinary { name, dir: dir.clone() }) }
         };
 
         Ok(Self {
@@ -55,4 +50,14 @@ impl Binaries {
     pub fn static_minion(&self) -> PathBuf {
         self.cli.with_file_name("saltern-minion-x86_64")
     }
+}
+
+/// Returns the directory of the running program. Cargo puts tests and benchmarks into
+/// `PROFILE/build/PACKAGE/HASH/out`, so for them it returns `PROFILE`.
+fn programs_dir() -> PathBuf {
+    let exe = std::env::current_exe().unwrap_or_default();
+    let dir = exe.parent().unwrap_or(Path::new("."));
+    let build_dir =
+        dir.ancestors().nth(3).filter(|up| dir.ends_with("out") && up.ends_with("build"));
+    build_dir.and_then(Path::parent).unwrap_or(dir).to_path_buf()
 }

@@ -92,7 +92,8 @@ pub enum ValueType {
 /// The doc comment of a key is its description in the reference, so write it for an operator. The
 /// `key` attribute gives the fields of [`Key`]: first the [`ValueType`], then either `default` or
 /// `unset`, then an optional `example`, then `change` unless a restart is enough. The attribute
-/// only documents the default. The program applies it, and a test compares the two.
+/// only documents the default. The program applies it, and a test compares the two. A `serde`
+/// attribute may follow it.
 ///
 /// ```text
 /// keys! {
@@ -126,6 +127,7 @@ macro_rules! keys {
                     $(, example = $example:literal)?
                     $(, change = $change:ident)?
                 )]
+                $(#[serde $serde:tt])?
                 $key:ident: $rust_type:ty,
             )*}
         )*}
@@ -133,6 +135,7 @@ macro_rules! keys {
         $(#[$attribute])*
         pub struct $name {$($(
             $(#[doc = $description])*
+            $(#[serde $serde])?
             pub $key: Option<$rust_type>,
         )*)*}
 

@@ -6,6 +6,7 @@ use quinn_proto::{ClientConfig, Endpoint, ServerConfig, TransportConfig, VarInt}
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, SignatureScheme};
+use saltern_system::tls::crypto_provider;
 use saltern_wire::cast;
 use std::io;
 use std::sync::Arc;
@@ -123,10 +124,6 @@ pub(super) fn transport(window_bytes: u32) -> TransportConfig {
 pub(super) fn send_window(connection: &quinn_proto::Connection) -> u64 {
     let held_back = 2 * connection.congestion_state().window();
     (held_back + UNSENT_BYTES_MAX).min(MINION_WINDOW_BYTES.into())
-}
-
-fn crypto_provider() -> Arc<rustls::crypto::CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 /// A verifier that accepts every server. The session's handshake authenticates the master.

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The zeromq crate is fast, but it is not safe to expose to a network. It trusts the lengths that
-//! it reads, has unbounded queues, spins when file descriptors run out, and has no timeouts. Its
+//! it reads, and limits neither the number of connections nor the bytes in their queues. Its
 //! sockets are therefore bound to private unix sockets only. On both ends, our own ZMTP proxy owns
 //! every TCP connection, speaks ZMTP (ZeroMQ's wire protocol) with the peer, and forwards only
 //! validated frames.

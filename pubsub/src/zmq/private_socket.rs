@@ -125,7 +125,7 @@ pub(super) async fn connect(
     identity: &[u8],
     their_type: &'static str,
 ) -> Result<(UnixStream, BytesMut), StreamError> {
-    // The zeromq crate's accept loop spins forever if no file descriptor is available. Hold one
+    // The zeromq crate's accept loop stalls as long as no file descriptor is available. Hold one
     // while connecting, and then free it for the accept.
     let spare = File::open("/dev/null")?;
     let stream = UnixStream::connect(path).await?;

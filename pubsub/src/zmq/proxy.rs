@@ -6,7 +6,7 @@
 //!   QUIC ─────┘  └──────── TLS ────────┘
 //! ```
 //!
-//! The zeromq crate trusts the lengths that it reads, has unbounded queues and has no timeouts. All
+//! The zeromq crate trusts the lengths that it reads, and does not limit the bytes it queues. All
 //! data therefore passes through the proxy before it reaches that crate.
 //!
 //! Running out of file descriptors only slows down accepting. It closes no port and no connection.

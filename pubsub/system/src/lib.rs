@@ -12,6 +12,7 @@
 //!   exit_code      the descriptions of a program's exit codes
 //!   panic          the isolation of a panic in the work for one peer
 //!   lock           locks that notice a panic
+//!   tls            the algorithms of TLS and QUIC
 //!   token_bucket   limits on how often something may happen
 //!   program        external programs of a master, with limits on time and output
 //!   curl           the syntax in which HTTP requests are passed to `curl`
@@ -33,4 +34,5 @@ pub mod program;
 pub mod signals;
 pub mod stdio;
 pub mod terminal;
+pub mod tls;
 pub mod token_bucket;

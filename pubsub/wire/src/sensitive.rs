@@ -22,7 +22,6 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::fmt;
 use zeroize::Zeroizing;
 
@@ -237,7 +236,7 @@ pub fn is_among(arguments: &[Value], keywords: &Map) -> bool {
 pub fn mask(arguments: &mut [Value], keywords: &mut Map) {
     // A minion can nest two values so that the mask of the inner one completes the outer one.
     while is_among(arguments, keywords) {
-        let Ok(()) = replace::<Infallible>(arguments, keywords, |sealed| Ok(sealed.shown));
+        let Ok(()) = replace::<!>(arguments, keywords, |sealed| Ok(sealed.shown));
     }
 }
 

@@ -9,12 +9,12 @@ use std::ops::Deref;
 
 /// The key of a table row. Keys are compared and hashed like byte slices.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key(SmallVec<[u8; 32]>);
+pub struct Key(SmallVec<u8, 32>);
 
 impl Key {
     /// Appends `bytes` to the key.
     pub(crate) fn append(&mut self, bytes: &[u8]) {
-        self.0.extend_from_slice(bytes);
+        self.0.extend(bytes);
     }
 }
 
@@ -40,7 +40,7 @@ impl AsRef<[u8]> for Key {
 
 impl From<&[u8]> for Key {
     fn from(bytes: &[u8]) -> Self {
-        Self(SmallVec::from_slice(bytes))
+        Self(bytes.into())
     }
 }
 

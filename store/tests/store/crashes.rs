@@ -26,7 +26,7 @@ impl PowerCutEngine {
     /// Uses up one of the remaining operations, or fails if none is left.
     fn step(&self, path: &Path) -> Result<(), StoreError> {
         let spend = |left: u64| left.checked_sub(1);
-        let spent = self.steps_left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, spend);
+        let spent = self.steps_left.try_update(Ordering::SeqCst, Ordering::SeqCst, spend);
         let cut = |_| StoreError::Engine {
             doing: "writing",
             path: path.into(),

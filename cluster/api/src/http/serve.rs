@@ -29,7 +29,6 @@ use saltern_pubsub::zmq::{HttpConnection, source_network};
 use saltern_system::lock::PrivateMutex;
 use saltern_system::panic::{Scope, isolate};
 use saltern_wire::limits::HANDSHAKE_TIMEOUT_MS;
-use std::convert::Infallible;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -360,7 +359,7 @@ async fn serve_connection<S>(
                 None => panic_response(&method, error_format),
             };
             unread_body.discard().await;
-            Ok::<_, Infallible>(response)
+            Ok::<_, !>(response)
         }
     });
 

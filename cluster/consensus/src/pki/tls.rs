@@ -29,6 +29,7 @@ use rustls::{
     SignatureScheme,
 };
 use saltern_api_types::ALPN_CLUSTER_CA;
+use saltern_system::tls::crypto_provider;
 use saltern_wire::MasterId;
 use saltern_wire::crypto::Fingerprint;
 use std::sync::Arc;
@@ -47,7 +48,7 @@ pub const ALPN_API: &[u8] = b"http/1.1";
 ///
 /// Fails if rustls rejects the key or a certificate.
 pub fn mesh_server(credentials: &Credentials) -> Result<ServerConfig, PkiError> {
-    let provider = provider();
+    let provider = crypto_provider();
     let roots = roots(&credentials.ca_certificate)?;
     let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone()).build()?;
     let mut config = ServerConfig::builder_with_details(provider, Arc::new(FixedTime))
@@ -64,7 +65,7 @@ pub fn mesh_server(credentials: &Credentials) -> Result<ServerConfig, PkiError> 
 ///
 /// Fails if rustls rejects the key or a certificate.
 pub fn mesh_client(credentials: &Credentials) -> Result<ClientConfig, PkiError> {
-    let mut config = ClientConfig::builder_with_details(provider(), Arc::new(FixedTime))
+    let mut config = ClientConfig::builder_with_details(crypto_provider(), Arc::new(FixedTime))
         .with_protocol_versions(&[&TLS13])?
         .with_root_certificates(roots(&credentials.ca_certificate)?)
         .with_client_auth_cert(
@@ -107,7 +108,7 @@ pub fn api_and_browser_server(
 ///
 /// Fails if the crypto provider does not support TLS 1.3.
 pub fn https_server(resolver: Arc<dyn ResolvesServerCert>) -> Result<ServerConfig, PkiError> {
-    let mut config = ServerConfig::builder_with_details(provider(), Arc::new(FixedTime))
+    let mut config = ServerConfig::builder_with_details(crypto_provider(), Arc::new(FixedTime))
         .with_protocol_versions(&[&TLS13])?
         .with_no_client_auth()
         .with_cert_resolver(resolver);
@@ -122,7 +123,7 @@ pub fn https_server(resolver: Arc<dyn ResolvesServerCert>) -> Result<ServerConfi
 /// Fails if rustls rejects the key or a certificate.
 pub fn api_server(credentials: &Credentials) -> Result<ServerConfig, PkiError> {
     let chain = vec![credentials.tls_certificate.clone(), credentials.ca_certificate.clone()];
-    let mut config = ServerConfig::builder_with_details(provider(), Arc::new(FixedTime))
+    let mut config = ServerConfig::builder_with_details(crypto_provider(), Arc::new(FixedTime))
         .with_protocol_versions(&[&TLS13])?
         .with_no_client_auth()
         .with_single_cert(chain, private_key(credentials))?;
@@ -136,7 +137,7 @@ pub fn api_server(credentials: &Credentials) -> Result<ServerConfig, PkiError> {
 ///
 /// Fails if the crypto provider does not support TLS 1.3.
 pub fn pinned_client(ca_fingerprint: Fingerprint) -> Result<ClientConfig, PkiError> {
-    let provider = provider();
+    let provider = crypto_provider();
     let verifier = Arc::new(PinnedCaVerifier { ca_fingerprint, provider: provider.clone() });
     let mut config = ClientConfig::builder_with_details(provider, Arc::new(FixedTime))
         .with_protocol_versions(&[&TLS13])?
@@ -146,10 +147,6 @@ pub fn pinned_client(ca_fingerprint: Fingerprint) -> Result<ClientConfig, PkiErr
     config.resumption = rustls::client::Resumption::disabled();
     config.alpn_protocols = vec![ALPN_API.to_vec(), ALPN_CLUSTER_CA.to_vec()];
     Ok(config)
-}
-
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
 }
 
 fn roots(ca: &CertificateDer<'static>) -> Result<Arc<RootCertStore>, PkiError> {

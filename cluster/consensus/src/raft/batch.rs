@@ -25,7 +25,7 @@ use futures::future::{Fuse, FusedFuture};
 use futures::stream::{BoxStream, FuturesUnordered};
 use futures::{FutureExt, StreamExt};
 use openraft::error::{ClientWriteError, Fatal};
-use openraft::raft::WriteResult;
+use openraft::raft::{WriteOption, WriteResult};
 use saltern_wire::MasterId;
 use std::sync::Arc;
 use std::time::Duration;
@@ -176,7 +176,7 @@ async fn run(raft: Raft, mut queues: Queues, writers: Arc<Writers>) {
         // Attach to each proposal the channel on which its writer waits for the result.
         let entries: Vec<_> =
             batch.into_iter().map(|waiting| waiting.proposal.with_writer(waiting.reply)).collect();
-        match raft.client_write_many(entries.clone()).await {
+        match raft.client_write_many(entries.clone(), WriteOption::default()).await {
             Ok(results) => in_flight.push(reply_to_writers(results, entries)),
             Err(fatal) => {
                 for entry in &entries {

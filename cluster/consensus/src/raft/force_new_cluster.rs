@@ -133,7 +133,7 @@ pub fn extent(log: &Log<LogRecord>, tables: &Tables) -> Result<LogExtent, ForceN
         committed: committed.map_or(0, |committed| committed.index()).max(tables.applied_index()),
         applied: tables.applied_index(),
         voters: ids(membership.voter_ids().collect()),
-        learners: ids(membership.learner_ids().collect()),
+        learners: ids(membership.non_write_voter_ids().collect()),
     })
 }
 

@@ -202,12 +202,7 @@ impl Group {
         // Start the tasks that follow the core's metrics and drive its timers.
         let leader_contact = Arc::new(LeaderContact::new(config.lease(), Arc::clone(&clock)));
         let metrics_view = MetricsView::follow(&raft);
-        tokio::spawn(timers::run(
-            raft.clone(),
-            metrics_view.clone(),
-            Arc::clone(&leader_contact),
-            Arc::clone(&clock),
-        ));
+        tokio::spawn(timers::run(raft.clone(), metrics_view.clone()));
 
         // Elections are off until the restart guard has checked that this master's disk is not an
         // older copy that lacks committed entries.
@@ -412,7 +407,7 @@ impl Group {
             last_log: metrics.last_log_index.unwrap_or(0),
             applied: self.machine.tables().applied_index(),
             voters: ids(membership.voter_ids().collect()),
-            learners: ids(membership.learner_ids().collect()),
+            learners: ids(membership.non_write_voter_ids().collect()),
             joint: membership.get_joint_config().len() > 1,
             membership_index: metrics.membership_config.log_id().map_or(0, |id| id.index()),
             matched: matched
@@ -486,7 +481,7 @@ impl Group {
 
     /// Stops the Raft core, and logs an error if the shutdown is not clean.
     pub async fn stop(&self) {
-        if let Err(error) = self.raft.shutdown().await {
+        if let Err(error) = self.raft.try_shutdown().await {
             tracing::error!(%error, "Raft did not shut down cleanly; committed data is not \
                                      affected, so no action is needed");
         }
@@ -511,12 +506,9 @@ fn raft_config(config: &GroupConfig) -> Config {
         install_snapshot_timeout: 600_000,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_entries),
         max_in_snapshot_log_to_keep: config.log_keep_entries,
-        // A follower that lags by less than this catches up from the log.
-        replication_lag_threshold: config.snapshot_entries * 2,
         max_payload_entries: 256,
-        // A restarted leader must win a new term. A leader sends entries while it is still writing
-        // them. If it crashed in between and resumed its old term, it could reuse indexes that its
-        // followers hold with different entries, and no member would notice.
+        // A restarted leader would stand for election at once, even while the restart guard has
+        // switched elections off (ADR 9).
         enable_leader_restore: Some(false),
         // The core blocks while this channel is full, and handles no heartbeats meanwhile. A large
         // channel is cheap: each message is a few dozen bytes, as the entries stay in the log.

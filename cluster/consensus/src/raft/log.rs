@@ -95,8 +95,8 @@ impl RaftLogReader<Types> for RaftLog {
         self.read(range, None)
     }
 
-    /// Streams the entries in `range`, reading them in chunks. The backlog of a master that was
-    /// offline may be larger than its memory.
+    /// Streams the entries in `range`, for the state machine. They are read in chunks, so that the
+    /// Raft thread is never busy for long.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,

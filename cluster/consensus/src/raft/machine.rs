@@ -365,7 +365,7 @@ fn split_by_size(ready: Vec<EntryResponder<Types>>) -> Vec<Vec<EntryResponder<Ty
 
 impl RaftStateMachine<Types> for Machine {
     type SnapshotData = Files;
-    type SnapshotBuilder = Self;
+    type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), io::Error> {
         self.applied_position_and_membership()
@@ -393,8 +393,13 @@ impl RaftStateMachine<Types> for Machine {
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Self {
-        self.clone()
+    /// Returns a builder. openraft sets `force` if it cannot start without a new snapshot.
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
+        Some(SnapshotBuilder { machine: self.clone(), may_use_reserve: force })
+    }
+
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+        SnapshotBuilder { machine: self.clone(), may_use_reserve: false }
     }
 
     async fn install_snapshot(
@@ -421,18 +426,28 @@ impl RaftStateMachine<Types> for Machine {
     }
 }
 
-impl RaftSnapshotBuilder<Types> for Machine {
+/// The builder of one snapshot of a [`Machine`].
+pub struct SnapshotBuilder {
+    machine: Machine,
+    /// Whether the snapshot may take the disk space that is kept in reserve.
+    may_use_reserve: bool,
+}
+
+impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
     type SnapshotData = Files;
 
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<Types, Files>, io::Error> {
+        let Machine { tables, snapshots, disk_work, space, .. } = &self.machine;
         loop {
             // Wait for free disk space. A snapshot needs space before purging the log frees any.
-            self.space.wait_for(SpaceLevel::Low).await;
+            if !self.may_use_reserve {
+                space.wait_for(SpaceLevel::Low).await;
+            }
 
-            let tables = Arc::clone(&self.tables);
-            let snapshots = Arc::clone(&self.snapshots);
-            match self.disk_work.run(move || snapshots.create(&tables)).await? {
-                Ok(files) => return Self::to_raft_snapshot(files),
+            let tables = Arc::clone(tables);
+            let snapshots = Arc::clone(snapshots);
+            match disk_work.run(move || snapshots.create(&tables)).await? {
+                Ok(files) => return Machine::to_raft_snapshot(files),
                 // Retry, because returning an error would stop the Raft core. Nothing is lost
                 // without this snapshot, as the log is retained meanwhile.
                 Err(error @ (StoreError::Full { .. } | StoreError::Descriptors { .. })) => {

@@ -15,8 +15,8 @@
 //!   error.
 //! - A storage error stops the process, because a master that cannot trust its disk must not vote.
 //!
-//! openraft is an alpha release, so its version is pinned exactly. Every update of it must pass the
-//! tests in `jepsen/`.
+//! Even a patch release of openraft can change its behaviour, so its version is pinned exactly.
+//! Every update of it must pass the tests in `jepsen/`.
 
 mod batch;
 pub mod compaction;

@@ -17,7 +17,7 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, StreamAppendResult,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{AnyError, OptionalSend};
@@ -43,7 +43,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// is abandoned.
 const STREAM_SILENCE_MAX: Duration = Duration::from_secs(3);
 
-/// The timeout for a heartbeat's response, in heartbeat intervals. openraft gives up after one
+/// The timeout for a heartbeat's response, in heartbeat intervals. The heartbeat fails after one
 /// interval, but waiting longer lets slow round trips be measured too.
 const HEARTBEAT_TIMEOUT_INTERVALS: u32 = 4;
 
@@ -177,21 +177,22 @@ impl Network {
 
     /// Sends a heartbeat and records its round-trip time. A successful response only confirms that
     /// the peer accepts this master as its leader. It acknowledges no log entries.
+    ///
+    /// Fails after `interval`, because openraft sends the next heartbeat only when this one ends.
     async fn send_heartbeat(
         &self,
         rpc: AppendEntriesRequest<Types>,
         interval: Duration,
-    ) -> Result<StreamAppendResult<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let mesh = Arc::clone(&self.mesh);
         let to = self.to;
         let clock = Arc::clone(&self.clock);
         let meters = Arc::clone(&self.meters);
-        let matching = rpc.prev_log_id;
 
-        // A task of its own, so that the heartbeat is still measured if openraft cancels the call.
+        // A task of its own, so that the heartbeat is still measured after it has failed.
         let task = tokio::spawn(async move {
             let sent_at = clock.monotonic();
-            let response = call(
+            let response = call::<StreamAppendResult<Types>>(
                 &mesh,
                 to,
                 RaftCall::Append(pack(&rpc)),
@@ -212,14 +213,17 @@ impl Network {
             response
         });
 
-        let response: AppendEntriesResponse<Types> = task.await.unwrap_or_else(|error| {
+        let finished = tokio::time::timeout(interval, task)
+            .await
+            .map_err(|_| network_error("timed out waiting for the response to a Raft heartbeat"))?;
+        let result = finished.unwrap_or_else(|error| {
             Err(network_error(format!(
                 "sending a Raft heartbeat was interrupted: {error}; no action is needed unless \
                  this repeats"
             ))
             .into())
         })?;
-        Ok(response.into_stream_result(matching, matching))
+        Ok(result.map_err(Into::into))
     }
 
     /// Transfers `snapshot` to the peer and has the peer install it. Returns the peer's vote.
@@ -261,8 +265,8 @@ impl RaftNetworkV2<Types> for Network {
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        self.call(RaftCall::Append, &rpc, option.soft_ttl()).await
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        self.send_heartbeat(rpc, option.hard_ttl()).await
     }
 
     /// Sends a stream of append requests to the peer, and returns the stream of their results.
@@ -276,7 +280,7 @@ impl RaftNetworkV2<Types> for Network {
         option: RPCOption,
     ) -> BoxFuture<
         's,
-        Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>,
+        Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>,
     >
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
@@ -299,9 +303,7 @@ impl RaftNetworkV2<Types> for Network {
                 return Ok(stream);
             }
 
-            // Wait for the first request before connecting, because openraft's back-off takes place
-            // inside the request stream. Otherwise a master that refuses connections would be
-            // dialled in a tight loop.
+            // Connect only when there is a request to send.
             let Some(first) = input.next().await else {
                 let nothing: BoxStream<'s, _> = Box::pin(futures::stream::empty());
                 return Ok(nothing);
@@ -373,7 +375,7 @@ impl RaftNetworkV2<Types> for Network {
 fn pipeline<'s, S>(
     slot: &'s mut Option<Link>,
     input: S,
-) -> impl Stream<Item = Result<StreamAppendResult<Types>, RPCError<Types>>> + Send + 's
+) -> impl Stream<Item = Result<AppendResult<Types>, RPCError<Types>>> + Send + 's
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
 {
@@ -403,7 +405,7 @@ where
 {
     /// Sends requests until a response arrives, and returns that response or the connection's
     /// error. Returns `None` when the stream has ended.
-    async fn next_result(&mut self) -> Option<Result<StreamAppendResult<Types>, RPCError<Types>>> {
+    async fn next_result(&mut self) -> Option<Result<AppendResult<Types>, RPCError<Types>>> {
         loop {
             let may_send = self.input.is_some() && self.in_flight < APPENDS_IN_FLIGHT_MAX;
 
@@ -441,7 +443,7 @@ where
     fn handle_response(
         &mut self,
         response: io::Result<StreamAppendResult<Types>>,
-    ) -> Result<StreamAppendResult<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         match response {
             Err(error) => {
                 self.link = None;
@@ -454,7 +456,7 @@ where
                         self.link = None;
                     }
                 }
-                Ok(result)
+                Ok(result.map_err(Into::into))
             }
         }
     }

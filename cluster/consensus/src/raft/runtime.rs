@@ -9,7 +9,6 @@ use rand::rngs::SysRng;
 use rand::{Rng as _, SeedableRng, TryRng};
 use rand_chacha::ChaCha8Rng;
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::future::Future;
 use std::time::Duration;
 
@@ -45,14 +44,14 @@ fn with_source<T>(draw: impl FnOnce(&mut ChaCha8Rng) -> T) -> T {
 }
 
 impl TryRng for ElectionRng {
-    type Error = Infallible;
-    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+    type Error = !;
+    fn try_next_u32(&mut self) -> Result<u32, !> {
         Ok(with_source(|source| source.next_u32()))
     }
-    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+    fn try_next_u64(&mut self) -> Result<u64, !> {
         Ok(with_source(|source| source.next_u64()))
     }
-    fn try_fill_bytes(&mut self, out: &mut [u8]) -> Result<(), Infallible> {
+    fn try_fill_bytes(&mut self, out: &mut [u8]) -> Result<(), !> {
         with_source(|source| source.fill_bytes(out));
         Ok(())
     }

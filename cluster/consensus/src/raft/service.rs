@@ -13,8 +13,8 @@ use bytes::Bytes;
 use futures::{FutureExt, StreamExt};
 use openraft::error::Fatal;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult, TransferLeaderRequest,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, StreamAppendResult, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 use openraft::storage::Snapshot;
 use saltern_store::{IncomingSnapshot, Manifest, Snapshots, StoreError};
@@ -118,11 +118,11 @@ impl RaftService {
                 // Note the leader's commit index and the time of its arrival. If the heartbeat is
                 // accepted, this report is the evidence of how fresh this master's state is.
                 let report = self.leader_contact.stamp_report(own_term_commit_index(&rpc));
-                let response = self.handle_heartbeat(rpc).await?;
-                if response.is_success() {
+                let result = self.handle_heartbeat(rpc).await?;
+                if result.is_ok() {
                     self.leader_contact.record(report);
                 }
-                reply(&response)
+                reply::<StreamAppendResult<Types>>(&result.map_err(Into::into))
             }
             RaftCall::Vote(bytes) => {
                 let rpc: VoteRequest<Types> = unpack(&bytes)?;
@@ -165,13 +165,13 @@ impl RaftService {
     /// Passes a heartbeat to the Raft core, and responds as soon as the core has accepted its
     /// sender as the leader.
     ///
-    /// The core's own response arrives only after all earlier entries are on disk. If heartbeats
-    /// waited for that, slow disks on a majority would make a healthy leader lose its quorum.
+    /// The core's own response can wait behind work on the disk, such as the installation of a
+    /// snapshot. If heartbeats waited for that, a healthy leader could lose its quorum.
     async fn handle_heartbeat(
         &self,
         rpc: AppendEntriesRequest<Types>,
-    ) -> Result<AppendEntriesResponse<Types>, String> {
-        let vote = rpc.vote;
+    ) -> Result<AppendResult<Types>, String> {
+        let (vote, matching) = (rpc.vote, rpc.prev_log_id);
         let response = self.raft.append_entries(rpc);
         let (vote_sender, vote_matches) = oneshot::channel();
 
@@ -182,8 +182,8 @@ impl RaftService {
         });
         tokio::pin!(response);
 
-        // The core handles the heartbeat before the check. It also persists a new vote before it
-        // handles anything else, so a matching vote is durable.
+        // The core handles the heartbeat before the check. The vote need not be durable yet,
+        // because the response says only that this master has seen no newer one.
         let follows = tokio::select! {
             biased;
             response = &mut response => return response.map_err(error_text),
@@ -193,10 +193,10 @@ impl RaftService {
             } => follows?,
         };
 
-        // A rejection does not wait for the disk, so it would be ready by now.
+        // Prefer the core's own response, which may report a conflict.
         match response.as_mut().now_or_never() {
             Some(response) => response.map_err(error_text),
-            None if follows => Ok(AppendEntriesResponse::Success),
+            None if follows => Ok(Ok(matching)),
             None => response.await.map_err(error_text),
         }
     }
@@ -338,7 +338,8 @@ impl RaftService {
                                 self.leader_contact.record(report);
                             }
 
-                            let message = Bytes::from(pack::<StreamAppendResult<Types>>(&result));
+                            let result: StreamAppendResult<Types> = result.map_err(Into::into);
+                            let message = Bytes::from(pack(&result));
                             if sender.send(message).await.is_err() {
                                 return;
                             }

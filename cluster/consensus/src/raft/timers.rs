@@ -1,19 +1,12 @@
-//! Replaces openraft's frequent tick with fewer timers while the Raft group is healthy.
-//!
-//! The tick wakes the core five times per heartbeat interval, to check whether a heartbeat or an
-//! election is due. A leader in contact with a majority needs only one timer per heartbeat. A
-//! follower in contact with its leader needs only one per election timeout.
+//! Times the heartbeats of a healthy leader, so that an idle group wakes up less often.
 //!
 //! A leader whose log has hardly grown for a while counts as idle. It skips two heartbeats after
 //! each one that a majority has answered.
 //!
-//! The tick always runs when an election could be due, so openraft alone decides on elections.
+//! openraft alone decides on elections.
 
-use crate::raft::leader_contact::LeaderContact;
 use crate::raft::metrics_view::MetricsView;
 use crate::raft::types::Raft;
-use saltern_wire::io::Clock;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The number of quiet heartbeats in a row after which the group counts as idle.
@@ -27,22 +20,13 @@ const QUIET_ENTRIES_MAX: u64 = 6;
 /// minimum election timeout is at least one interval longer.
 const IDLE_INTERVALS: u32 = 3;
 
-/// Replaces openraft's frequent internal timer (its tick) with fewer wake-ups. The tick is off
-/// while this master is a leader in contact with a majority, or a follower in contact with its
-/// leader, and on otherwise. While it is off, this task triggers a leader's heartbeats. Runs until
-/// the Raft core stops.
-pub(super) async fn run(
-    raft: Raft,
-    metrics: MetricsView,
-    contact: Arc<LeaderContact>,
-    clock: Arc<dyn Clock>,
-) {
+/// Triggers the heartbeats while this master is a leader in contact with a majority. At other
+/// times, openraft's own timer (its tick) is on instead. Runs until the Raft core stops.
+pub(super) async fn run(raft: Raft, metrics: MetricsView) {
     let heartbeat = Duration::from_millis(raft.config().heartbeat_interval);
     let election_timeout = Duration::from_millis(raft.config().election_timeout_min);
 
-    // openraft starts a follower's election timeout only after this lease has expired.
-    let leader_lease = Duration::from_millis(raft.config().election_timeout_max);
-
+    let mut was_healthy_leader = false;
     let mut last_log = 0;
     let mut idle_beats = 0_u32;
     let mut leader_changes = metrics.leader_changes();
@@ -51,15 +35,11 @@ pub(super) async fn run(
         let is_healthy_leader =
             leading.is_self && leading.quorum_age.is_some_and(|age| age < election_timeout);
 
-        // Resume ticking half a timeout before an election can be due. The margin is needed because
-        // the core processes a leader's message before `contact` records it.
-        let until_election = (contact.times().at + leader_lease + election_timeout / 2)
-            .saturating_sub(clock.monotonic());
-        let is_healthy_follower =
-            !leading.is_self && leading.leader.is_some() && !until_election.is_zero();
-
         // Without the tick, the leader's heartbeats must be triggered from here.
-        raft.runtime_config().tick(!is_healthy_leader && !is_healthy_follower);
+        if is_healthy_leader != was_healthy_leader {
+            raft.runtime_config().tick(!is_healthy_leader);
+            was_healthy_leader = is_healthy_leader;
+        }
         if leading.is_stopped || (is_healthy_leader && raft.trigger().heartbeat().await.is_err()) {
             return;
         }
@@ -70,16 +50,17 @@ pub(super) async fn run(
         idle_beats = if is_quiet { idle_beats.saturating_add(1) } else { 0 };
         last_log = log;
 
-        // Sleep until the next heartbeat or possible election, or until the leadership changes. An
-        // idle leader sends heartbeats less often, if the election timeout leaves room for that.
+        // Sleep until the next heartbeat, or until the leadership changes. An idle leader sends
+        // heartbeats less often, if the election timeout leaves room for that.
         let pause = async {
-            if idle_beats >= IDLE_AFTER_BEATS
+            if !leading.is_self {
+                std::future::pending().await
+            } else if idle_beats >= IDLE_AFTER_BEATS
                 && heartbeat * (IDLE_INTERVALS + 1) <= election_timeout
             {
                 idle_pause(heartbeat, wait_for_quorum_ack(&metrics, heartbeat)).await;
             } else {
-                tokio::time::sleep(if is_healthy_follower { until_election } else { heartbeat })
-                    .await;
+                tokio::time::sleep(heartbeat).await;
             }
         };
 
@@ -115,6 +96,7 @@ async fn idle_pause(interval: Duration, answered: impl Future<Output = ()>) {
 mod tests {
     use super::*;
     use saltern_system::clock::SystemClock;
+    use saltern_wire::io::Clock;
 
     #[tokio::test(start_paused = true)]
     async fn heartbeats_are_left_out_only_after_one_that_was_answered_in_time() {

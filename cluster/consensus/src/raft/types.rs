@@ -242,7 +242,6 @@ saltern_formats::fixtures!(
     "raft-snapshot-meta" => Packed<SnapshotMeta>,
     "raft-vote" => Packed<Vote>,
     "raft-append-entries-request" => Packed<openraft::raft::AppendEntriesRequest<Types>>,
-    "raft-append-entries-response" => Packed<openraft::raft::AppendEntriesResponse<Types>>,
     "raft-stream-append-result" => Packed<openraft::raft::StreamAppendResult<Types>>,
     "raft-transfer-leader-request" => Packed<openraft::raft::TransferLeaderRequest<Types>>,
     "raft-transfer-leader-response" => Packed<openraft::raft::TransferLeaderResponse<Types>>,

@@ -13,6 +13,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use saltern_config::auth::{LdapConfig, LdapUrl};
 use saltern_system::panic;
+use saltern_system::tls::crypto_provider;
 use saltern_wire::io::Disk;
 use std::io;
 use std::path::Path;
@@ -165,7 +166,7 @@ fn trusting(authorities: Vec<CertificateDer<'static>>) -> io::Result<ClientConfi
         return Err(io::Error::other("there is no valid certificate"));
     }
 
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = crypto_provider();
     let builder = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?;

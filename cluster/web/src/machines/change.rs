@@ -10,7 +10,7 @@ use crate::session::{PostedForm, Viewer, redirect};
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, JsonBody, Operator, Query};
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::{Api, machine};
@@ -168,7 +168,7 @@ impl ChangeForm {
     }
 
     /// Renders the question whether to make `change`, which this form describes.
-    pub(super) fn render(&self, change: &Change, viewer: &Viewer, request_id: RequestId) -> Markup {
+    pub(super) fn render(&self, change: &Change, viewer: &Viewer, request_id: RequestId) -> Html {
         let Self { operation, names, profile, island, jid } = self;
         let fields = hidden_fields(&[
             ("operation", operation),

@@ -19,7 +19,7 @@ use super::text::NO_VALUE;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Operator};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, machine};
@@ -76,7 +76,7 @@ pub async fn list(
 }
 
 impl Overview {
-    fn render(&self, viewer: &Viewer, request_id: RequestId, now: LogicalTime) -> Markup {
+    fn render(&self, viewer: &Viewer, request_id: RequestId, now: LogicalTime) -> Html {
         let MachineList { machines, providers, orphans, errors } = &self.list;
         let may_change = viewer.has_role(Role::Operator) && self.has_cloud_minions;
         let mut islands: BTreeMap<Option<&str>, Vec<&Machine>> = BTreeMap::new();
@@ -110,7 +110,7 @@ impl Overview {
     }
 
     /// Says what has to be done next to get a first machine.
-    fn first_steps(&self) -> Markup {
+    fn first_steps(&self) -> Html {
         html! {
             p class="empty" {
                 "No machines found. Saltern can create cloud instances, virtual machines and "
@@ -130,7 +130,7 @@ impl Overview {
     }
 
     /// Renders the `machines` of one island, or those without any.
-    fn island(&self, island: Option<&str>, machines: &[&Machine], may_change: bool) -> Markup {
+    fn island(&self, island: Option<&str>, machines: &[&Machine], may_change: bool) -> Html {
         let mut columns = vec!["Machine", "Phase", "~Profile", "~Provider", "Instance"];
         columns.extend(may_change.then_some("Actions"));
         let rows = html! {
@@ -175,7 +175,7 @@ fn change_path(action: &str) -> Path {
 }
 
 /// Renders the links that start, stop or destroy `machine`.
-fn action_links(machine: &Machine) -> Markup {
+fn action_links(machine: &Machine) -> Html {
     let name = &machine.name;
     let has_state = |state: &str| machine.instances.iter().any(|each| each.state == state);
     let link = |action: &str, label: &str| {
@@ -190,7 +190,7 @@ fn action_links(machine: &Machine) -> Markup {
     }
 }
 
-fn phase_badge(phase: MachinePhase) -> Markup {
+fn phase_badge(phase: MachinePhase) -> Html {
     let tone = match phase {
         MachinePhase::Created => Tone::Good,
         MachinePhase::Creating | MachinePhase::Enrolling | MachinePhase::Destroying => Tone::Busy,
@@ -200,7 +200,7 @@ fn phase_badge(phase: MachinePhase) -> Markup {
 }
 
 /// Renders a line for each instance, with its state, its addresses and its id.
-fn instance_lines(instances: &[Instance]) -> Markup {
+fn instance_lines(instances: &[Instance]) -> Html {
     html! {
         @if instances.is_empty() { (NO_VALUE) }
         @for instance in instances {
@@ -215,7 +215,7 @@ fn instance_lines(instances: &[Instance]) -> Markup {
     }
 }
 
-fn operations_table(operations: &[Operation], now: LogicalTime) -> Markup {
+fn operations_table(operations: &[Operation], now: LogicalTime) -> Html {
     let rows = html! {
         @for running in operations {
             tr {
@@ -236,7 +236,7 @@ fn operations_table(operations: &[Operation], now: LogicalTime) -> Markup {
     }
 }
 
-fn orphans_table(orphans: &[Orphan]) -> Markup {
+fn orphans_table(orphans: &[Orphan]) -> Html {
     let rows = html! {
         @for orphan in orphans {
             tr {
@@ -257,7 +257,7 @@ fn orphans_table(orphans: &[Orphan]) -> Markup {
     }
 }
 
-fn providers_table(providers: &[ProviderStatus], now: LogicalTime) -> Markup {
+fn providers_table(providers: &[ProviderStatus], now: LogicalTime) -> Html {
     let rows = html! {
         @for status in providers {
             tr {
@@ -284,7 +284,7 @@ fn providers_table(providers: &[ProviderStatus], now: LogicalTime) -> Markup {
 }
 
 /// Renders the form that creates machines from a profile, or nothing if no profile is known.
-fn create_form(providers: &[ProviderStatus]) -> Markup {
+fn create_form(providers: &[ProviderStatus]) -> Html {
     let profiles = providers.iter().flat_map(|status| &status.profiles);
     let options: Vec<_> = profiles.map(|profile| (profile.as_str(), profile.as_str())).collect();
 

@@ -10,7 +10,7 @@ use crate::text::NO_VALUE;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Operator, PathPart, Query};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, machine};
@@ -48,7 +48,7 @@ pub async fn show(
     Ok(page.respond(&api, &viewer))
 }
 
-pub(super) fn body(viewer: &Viewer, operation: &Operation, now: LogicalTime) -> Markup {
+pub(super) fn body(viewer: &Viewer, operation: &Operation, now: LogicalTime) -> Html {
     let columns = ["Machine", "State", "~Provider", "Details"];
     let mut tasks: Vec<&MachineTask> = operation.tasks.iter().collect();
     tasks.sort_by_key(|task| !matches!(task.status, TaskStatus::Failed));
@@ -78,7 +78,7 @@ pub(super) fn body(viewer: &Viewer, operation: &Operation, now: LogicalTime) -> 
     live_section("operation", content)
 }
 
-fn task_row(operation: &Operation, task: &MachineTask) -> Markup {
+fn task_row(operation: &Operation, task: &MachineTask) -> Html {
     let is_removal =
         matches!(operation.request, MachineRequest::Destroy(_) | MachineRequest::Prune(_));
 
@@ -126,7 +126,7 @@ pub(super) fn summary(operation: &Operation) -> String {
 }
 
 /// Renders the stage of `operation`, or its result once it has finished.
-pub(crate) fn stage_badge(operation: &Operation) -> Markup {
+pub(crate) fn stage_badge(operation: &Operation) -> Html {
     match operation.stage {
         OperationStage::Queued => badge(Tone::Plain, "queued"),
         OperationStage::Inspecting => badge(Tone::Busy, "inspecting"),
@@ -139,7 +139,7 @@ pub(crate) fn stage_badge(operation: &Operation) -> Markup {
     }
 }
 
-fn task_badge(request: &MachineRequest, status: TaskStatus) -> Markup {
+fn task_badge(request: &MachineRequest, status: TaskStatus) -> Html {
     let is_plan = request.as_apply().is_some_and(|apply| apply.test);
     match status {
         TaskStatus::Waiting => badge(Tone::Plain, "waiting"),

@@ -78,7 +78,7 @@ fn form(fields: Value) -> ChangeForm {
 }
 
 /// Returns the name and the body of each page, with `text` in every untrusted field.
-pub(crate) fn bodies(text: &str) -> [(&'static str, Markup); 3] {
+pub(crate) fn bodies(text: &str) -> [(&'static str, Html); 3] {
     let user = viewer(text);
     let form = form(json!({"operation": "create", "names": "web-1", "profile": text}));
     [

@@ -7,7 +7,7 @@ use crate::components::{
 use crate::minions::presence_name;
 use crate::text::NO_VALUE;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::routes::Api;
 use saltern_wire::master::master_name;
 use saltern_wire::time::human;
@@ -48,7 +48,7 @@ fn connection_history(api: &Api, minion: &MinionId) -> Vec<ConnectionChange> {
 }
 
 /// Renders the connection of the minion, and its `history`, which is ordered oldest first.
-pub(crate) fn body(frame: &Frame, history: &[ConnectionChange]) -> Markup {
+pub(crate) fn body(frame: &Frame, history: &[ConnectionChange]) -> Html {
     let minion = &frame.minion;
     let round_trip = minion.round_trip_us.map(|micros| human(Duration::from_micros(micros)));
 
@@ -72,7 +72,7 @@ pub(crate) fn body(frame: &Frame, history: &[ConnectionChange]) -> Markup {
     live_section("minion-connection", content)
 }
 
-fn history_section(history: &[ConnectionChange]) -> Markup {
+fn history_section(history: &[ConnectionChange]) -> Html {
     let caption = "Changes seen by this master since it started, newest first";
 
     html! {
@@ -88,7 +88,7 @@ fn history_section(history: &[ConnectionChange]) -> Markup {
     }
 }
 
-fn history_row(change: &ConnectionChange) -> Markup {
+fn history_row(change: &ConnectionChange) -> Html {
     html! {
         tr {
             th scope="row" { (timestamp(change.at)) }

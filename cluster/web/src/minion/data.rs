@@ -6,7 +6,7 @@ use crate::conditions::age;
 use crate::json;
 use crate::notices::prose;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::HttpError;
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::minion;
@@ -31,7 +31,7 @@ pub async fn grains(request: MinionRequest) -> Result<Response, HttpError> {
 
 /// Renders the `changes`, which are ordered newest first, and then the current grains of the
 /// minion.
-pub(crate) fn grains_body(frame: &Frame, changes: &[GrainChange]) -> Markup {
+pub(crate) fn grains_body(frame: &Frame, changes: &[GrainChange]) -> Html {
     let Some(grains) = &frame.minion.grains else {
         let note = html! { p class="empty" { "This minion has not reported its grains yet." } };
         return live_section("minion-grains", note);
@@ -76,7 +76,7 @@ pub(crate) fn grains_body(frame: &Frame, changes: &[GrainChange]) -> Markup {
 }
 
 /// Renders one side of a change, in which null stands for a grain that does not exist.
-fn grain_value(value: &Value) -> Markup {
+fn grain_value(value: &Value) -> Html {
     if value.is_null() {
         return html! { span class="soft" { "not set" } };
     }
@@ -85,7 +85,7 @@ fn grain_value(value: &Value) -> Markup {
 
 /// Renders the value of a grain. A list of words runs on like text, because one with a line for
 /// each item, such as `cpu_flags`, would fill the screen.
-fn grain_preview(value: &Value) -> Markup {
+fn grain_preview(value: &Value) -> Html {
     let Some(items) = value.as_array().filter(|items| items.iter().all(Value::is_string)) else {
         return json::preview(value);
     };
@@ -107,7 +107,7 @@ pub async fn pillar(request: MinionRequest) -> Response {
 }
 
 /// Renders a pillar whose secrets are already masked, or the reason why there is none.
-pub(crate) fn pillar_body(frame: &Frame, pillar: Result<&Value, &ApiError>) -> Markup {
+pub(crate) fn pillar_body(frame: &Frame, pillar: Result<&Value, &ApiError>) -> Html {
     let pillar = match pillar {
         Ok(pillar) => pillar,
         Err(error) => {
@@ -152,7 +152,7 @@ pub async fn mine(request: MinionRequest) -> Result<Response, HttpError> {
 }
 
 /// Renders the values that a minion has published.
-pub(crate) fn mine_body(entries: impl Iterator<Item = MineEntry>) -> Markup {
+pub(crate) fn mine_body(entries: impl Iterator<Item = MineEntry>) -> Html {
     let mut entries = entries.peekable();
     let is_empty = entries.peek().is_none();
     let rows = html! {

@@ -8,7 +8,7 @@ use crate::conditions::{age, check_badge, percent_gauge};
 use crate::rankings::forecast;
 use crate::time_range::{RangeParameters, range_controls};
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Query};
 use saltern_api::routes::statistics::{self, GraphRequest, Period};
 use saltern_api_types::statistics::{FilesystemUsage, HostStatistics, Unit};
@@ -30,7 +30,7 @@ pub async fn show(
 }
 
 /// Renders the `statistics` of the minion, whose graphs show `period`.
-pub(crate) fn body(frame: &Frame, statistics: &HostStatistics, period: Period) -> Markup {
+pub(crate) fn body(frame: &Frame, statistics: &HostStatistics, period: Period) -> Html {
     let sample = html! {
         p class="soft" {
             @match &statistics.summary {
@@ -69,7 +69,7 @@ pub(crate) fn body(frame: &Frame, statistics: &HostStatistics, period: Period) -
 }
 
 /// Renders the Nagios checks, plugins and other sources that failed at the newest sample.
-fn problems(statistics: &HostStatistics) -> Markup {
+fn problems(statistics: &HostStatistics) -> Html {
     let checks = statistics.summary.as_ref().map(|summary| summary.failing_checks.as_slice());
     let checks = checks.unwrap_or_default();
 
@@ -87,9 +87,9 @@ fn problems(statistics: &HostStatistics) -> Markup {
     }
 }
 
-fn filesystems(filesystems: &[FilesystemUsage]) -> Markup {
+fn filesystems(filesystems: &[FilesystemUsage]) -> Html {
     if filesystems.is_empty() {
-        return Markup::default();
+        return Html::default();
     }
 
     let rows = html! {

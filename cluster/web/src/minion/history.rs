@@ -7,7 +7,7 @@ use crate::components::{
 use crate::html::Path;
 use crate::jobs::{command_line, progress_badge};
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Query};
 use saltern_api_types::JobSummary;
 use saltern_api_types::query::JobListQuery;
@@ -64,7 +64,7 @@ pub(crate) fn body(
     frame: &Frame,
     jobs: &[(JobSummary, Option<Progress>)],
     next: Option<JobId>,
-) -> Markup {
+) -> Html {
     let rows = html! {
         @for (job, progress) in jobs {
             tr {

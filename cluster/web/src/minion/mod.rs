@@ -29,7 +29,7 @@ use axum::Extension;
 use axum::extract::{FromRequestParts, State};
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Operator, PathPart, Query};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, job, minion};
@@ -161,7 +161,7 @@ impl MinionRequest {
     }
 
     /// Responds with the page `view`, which has `content` below the frame.
-    fn respond(self, view: View, content: Markup) -> Response {
+    fn respond(self, view: View, content: Html) -> Response {
         let page = Page {
             title: self.frame.id().as_str(),
             tab: Tab::Minions,
@@ -212,7 +212,7 @@ impl View {
 }
 
 /// Renders the top of the page `current`.
-pub(super) fn render_frame(viewer: &Viewer, frame: &Frame, current: View) -> Markup {
+pub(super) fn render_frame(viewer: &Viewer, frame: &Frame, current: View) -> Html {
     let may_open = |view: &View| *view != View::Pillar || viewer.has_role(Role::Admin);
 
     html! {
@@ -230,7 +230,7 @@ pub(super) fn render_frame(viewer: &Viewer, frame: &Frame, current: View) -> Mar
     }
 }
 
-fn facts(frame: &Frame) -> Markup {
+fn facts(frame: &Frame) -> Html {
     let minion = &frame.minion;
 
     html! {
@@ -247,7 +247,7 @@ fn facts(frame: &Frame) -> Markup {
 }
 
 /// Renders whether the minion is connected, to which master, and since when.
-fn connection_status(frame: &Frame) -> Markup {
+fn connection_status(frame: &Frame) -> Html {
     let minion = &frame.minion;
     let (tone, preposition) = match minion.presence {
         Presence::Connected => (Tone::Plain, "to "),
@@ -268,7 +268,7 @@ fn connection_status(frame: &Frame) -> Markup {
 }
 
 /// Renders the reason for each condition, followed by the minion's other problems.
-fn problem_list(frame: &Frame) -> Markup {
+fn problem_list(frame: &Frame) -> Html {
     let minion = &frame.minion;
     let mut problems = Vec::new();
 
@@ -306,7 +306,7 @@ fn problem_list(frame: &Frame) -> Markup {
     }
 }
 
-fn action_links(viewer: &Viewer, frame: &Frame) -> Markup {
+fn action_links(viewer: &Viewer, frame: &Frame) -> Html {
     let aimed = |path| Path::new(path).query("target", frame.id());
     let freezes = |form: &str| aimed("/ui/freezes").fragment(form);
     let key = Path::new("/ui/keys").query("id", frame.id());

@@ -9,7 +9,7 @@ use crate::packages::{Filter, count_text, download_links, patch_offer, status_ba
 use crate::session::Viewer;
 use crate::titles::capitalised;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Query};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::packages;
@@ -39,7 +39,7 @@ pub async fn show(request: MinionRequest) -> Result<Response, HttpError> {
 }
 
 /// Renders the packages in `list`, and their `changes`, which are ordered newest first.
-pub(crate) fn body(viewer: &Viewer, list: &MinionPackages, changes: &[PackageChange]) -> Markup {
+pub(crate) fn body(viewer: &Viewer, list: &MinionPackages, changes: &[PackageChange]) -> Html {
     let id = &list.minion.id;
     let everything = Filter { name: "*".to_owned(), target: id.to_string(), ..Filter::default() };
 
@@ -72,7 +72,7 @@ pub(crate) fn body(viewer: &Viewer, list: &MinionPackages, changes: &[PackageCha
     live_section("minion-packages", html! { div class="dense" { (content) } })
 }
 
-fn status(minion: &MinionPatchStatus) -> Markup {
+fn status(minion: &MinionPatchStatus) -> Html {
     html! {
         dl class="facts small" {
             (fact("Patch status", status_badge(minion.status)))
@@ -90,7 +90,7 @@ fn status(minion: &MinionPatchStatus) -> Markup {
     }
 }
 
-fn package_row(package: &PackageView) -> Markup {
+fn package_row(package: &PackageView) -> Html {
     html! {
         tr {
             th scope="row" { (package.installed.name) }
@@ -102,7 +102,7 @@ fn package_row(package: &PackageView) -> Markup {
     }
 }
 
-fn change_row(change: &PackageChange) -> Markup {
+fn change_row(change: &PackageChange) -> Html {
     html! {
         tr {
             th scope="row" { (change.name) }

@@ -16,7 +16,7 @@ use crate::job_badge::job_badge;
 use crate::json;
 use crate::session::Viewer;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Query};
 use saltern_api::routes::event_history;
 use saltern_api::routes::extract::Fresh;
@@ -109,7 +109,7 @@ async fn last_answer(
 }
 
 /// Renders the schedules with their runs, and the beacons with their events.
-pub(crate) fn body(viewer: &Viewer, frame: &Frame, activity: &Activity) -> Markup {
+pub(crate) fn body(viewer: &Viewer, frame: &Frame, activity: &Activity) -> Html {
     let ask = |function: &str, definitions: Option<&Definitions>| {
         if !frame.minion.kind.is_native() {
             let list = if function == SCHEDULE_STATUS { "schedule.list" } else { "beacons.list" };
@@ -149,9 +149,9 @@ pub(crate) fn body(viewer: &Viewer, frame: &Frame, activity: &Activity) -> Marku
     live_section("minion-schedules", content)
 }
 
-fn schedules_table(schedules: &Map) -> Markup {
+fn schedules_table(schedules: &Map) -> Html {
     if schedules.is_empty() {
-        return Markup::default();
+        return Html::default();
     }
 
     let rows = html! {
@@ -173,9 +173,9 @@ fn schedules_table(schedules: &Map) -> Markup {
     table("The minion's own schedules", &columns, rows)
 }
 
-fn beacons_table(beacons: &Map) -> Markup {
+fn beacons_table(beacons: &Map) -> Html {
     if beacons.is_empty() {
-        return Markup::default();
+        return Html::default();
     }
 
     let rows = html! {
@@ -191,7 +191,7 @@ fn beacons_table(beacons: &Map) -> Markup {
 }
 
 /// Renders the state of a schedule or beacon, with the error in its `status` if there is one.
-fn state(word: &str, status: &Value) -> Markup {
+fn state(word: &str, status: &Value) -> Html {
     html! {
         @if let Some(error) = status["error"].as_str() {
             (badge(Tone::Bad, word)) " " (truncate(error, CELL_CHARS_MAX))
@@ -205,7 +205,7 @@ fn cell(value: &Value) -> String {
     truncate(&field_text(value), CELL_CHARS_MAX)
 }
 
-fn runs_table(frame: &Frame, runs: &[JobSummary]) -> Markup {
+fn runs_table(frame: &Frame, runs: &[JobSummary]) -> Html {
     if runs.is_empty() {
         return html! { p class="empty" { "No recent runs were found." } };
     }
@@ -228,7 +228,7 @@ fn runs_table(frame: &Frame, runs: &[JobSummary]) -> Markup {
     table("Runs of the minion's own schedules, newest first", &columns, rows)
 }
 
-fn events_table(frame: &Frame, events: &[Event]) -> Markup {
+fn events_table(frame: &Frame, events: &[Event]) -> Html {
     if events.is_empty() {
         return html! { p class="empty" { "No recent events were found." } };
     }

@@ -11,7 +11,7 @@ use crate::components::{
 use crate::conditions::run_badge;
 use crate::{json, states};
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::HttpError;
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::minion;
@@ -83,7 +83,7 @@ pub async fn show(request: MinionRequest) -> Result<Response, HttpError> {
 }
 
 /// Renders the revisions at which the minion's SLS last succeeded, newest first.
-fn last_good_table(runs: &[GoodRunView]) -> Markup {
+fn last_good_table(runs: &[GoodRunView]) -> Html {
     if runs.is_empty() {
         return html! { p class="empty" { "This minion's last good revisions are not recorded." } };
     }
@@ -112,7 +112,7 @@ fn last_good_table(runs: &[GoodRunView]) -> Markup {
 }
 
 /// Renders a revision of the environment `name`, as a link if the cluster still has it.
-fn revision_line(tree: TreeKind, name: &Environment, revision: &RunRevision) -> Markup {
+fn revision_line(tree: TreeKind, name: &Environment, revision: &RunRevision) -> Html {
     let id = revision.commit.short();
     let link = html! { a href=(revision_path(tree, name, revision.commit)) { (id) } };
 
@@ -129,7 +129,7 @@ fn revision_line(tree: TreeKind, name: &Environment, revision: &RunRevision) -> 
 }
 
 /// Renders each of `results`, and then the list of `runs`, which are ordered newest first.
-pub(crate) fn body(frame: &Frame, results: &[Results], runs: &[StateRun]) -> Markup {
+pub(crate) fn body(frame: &Frame, results: &[Results], runs: &[StateRun]) -> Html {
     let content = html! {
         @for entry in results { (results_section(frame, entry)) }
         @if runs.is_empty() {
@@ -142,7 +142,7 @@ pub(crate) fn body(frame: &Frame, results: &[Results], runs: &[StateRun]) -> Mar
     live_section("minion-states", content)
 }
 
-fn results_section(frame: &Frame, results: &Results) -> Markup {
+fn results_section(frame: &Frame, results: &Results) -> Html {
     html! {
         h2 { (results.heading) }
         p class="hint" {
@@ -165,7 +165,7 @@ fn results_section(frame: &Frame, results: &Results) -> Markup {
     }
 }
 
-fn runs_table(frame: &Frame, runs: &[StateRun]) -> Markup {
+fn runs_table(frame: &Frame, runs: &[StateRun]) -> Html {
     let rows = html! {
         @for run in runs.iter().take(RUNS_MAX) {
             tr {

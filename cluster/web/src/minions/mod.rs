@@ -16,7 +16,7 @@ use crate::text::NO_VALUE;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Operator, Query};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::inventory::{self, InventoryFormat};
@@ -255,7 +255,7 @@ pub async fn export(
 
 /// Renders the form that filters the list and keeps its order. It offers the masters in
 /// `master_names`.
-pub(super) fn filter_form(filter: &Filter, master_names: &[&str]) -> Markup {
+pub(super) fn filter_form(filter: &Filter, master_names: &[&str]) -> Html {
     let mut masters = vec![("", "any")];
     masters.extend(master_names.iter().map(|name| (*name, *name)));
     let statuses = [Presence::Connected, Presence::Disconnected, Presence::Unknown];
@@ -288,7 +288,7 @@ pub(super) fn results(
     filter: &Filter,
     listing: &Listing,
     now: LogicalTime,
-) -> Markup {
+) -> Html {
     let page = &listing.page;
     let last = listing.offset as usize + page.minions.len();
     let first = listing.offset as usize + 1;
@@ -344,7 +344,7 @@ pub(super) fn results(
 
 /// Renders the heading of the column that sorts the list by `order`. If the list already has that
 /// order, its link reverses it.
-fn sorting_heading(filter: &Filter, order: MinionOrder, name: &str, class: Option<&str>) -> Markup {
+fn sorting_heading(filter: &Filter, order: MinionOrder, name: &str, class: Option<&str>) -> Html {
     let is_current = filter.sort == order;
     let is_highest_first = filter.descending != order.is_by_usage();
     let direction = if is_highest_first { "descending" } else { "ascending" };
@@ -359,7 +359,7 @@ fn sorting_heading(filter: &Filter, order: MinionOrder, name: &str, class: Optio
 }
 
 /// Renders a warning if minions may count as offline only because their master did not report.
-pub(super) fn offline_caveat(coverage: Coverage) -> Markup {
+pub(super) fn offline_caveat(coverage: Coverage) -> Html {
     html! {
         @if let Some(warning) = coverage_warning(Some(coverage)) {
             p { (warning) " The minions of the other masters count as offline." }
@@ -368,7 +368,7 @@ pub(super) fn offline_caveat(coverage: Coverage) -> Markup {
 }
 
 /// Renders a link for each condition, with the number of minions that have it.
-fn condition_choice(filter: &Filter, page: &MinionList) -> Markup {
+fn condition_choice(filter: &Filter, page: &MinionList) -> Html {
     let link = |condition: Option<Condition>, label: &str, count: u32| {
         let path = Filter { condition, ..filter.clone() }.path();
         let aria_current = (condition == filter.condition).then_some("true");
@@ -391,7 +391,7 @@ fn condition_choice(filter: &Filter, page: &MinionList) -> Markup {
     }
 }
 
-fn minion_row(minion: &MinionView, details: &MinionDetails, now: LogicalTime) -> Markup {
+fn minion_row(minion: &MinionView, details: &MinionDetails, now: LogicalTime) -> Html {
     // The last figures of a silent minion would look like its present ones.
     let summary = details.summary.as_deref().filter(|summary| summary.is_current);
     let cpu = summary.and_then(|summary| summary.cpu_percent);
@@ -418,7 +418,7 @@ fn minion_row(minion: &MinionView, details: &MinionDetails, now: LogicalTime) ->
 
 /// Renders a short badge for a stock minion, and for each problem that is not a condition. The
 /// minion's page explains them.
-fn problem_badges(minion: &MinionView, summary: Option<&HostSummary>) -> Markup {
+fn problem_badges(minion: &MinionView, summary: Option<&HostSummary>) -> Html {
     let checks = summary.map(|summary| summary.failing_checks.as_slice()).unwrap_or_default();
 
     html! {
@@ -434,7 +434,7 @@ fn problem_badges(minion: &MinionView, summary: Option<&HostSummary>) -> Markup 
 }
 
 /// Renders the last hour of a share as a small graph, followed by its `current` value in percent.
-fn trend(values: &[Option<f64>], current: Option<f64>, name: &str) -> Markup {
+fn trend(values: &[Option<f64>], current: Option<f64>, name: &str) -> Html {
     if current.is_none() && values.iter().all(Option::is_none) {
         return html! { (NO_VALUE) };
     }
@@ -449,7 +449,7 @@ fn trend(values: &[Option<f64>], current: Option<f64>, name: &str) -> Markup {
     }
 }
 
-fn page_links(filter: &Filter, listing: &Listing) -> Markup {
+fn page_links(filter: &Filter, listing: &Listing) -> Html {
     let previous = (listing.offset > 0).then(|| listing.offset.saturating_sub(MINIONS_PER_PAGE));
     let next = listing.page.next;
     let path = |offset: u32| filter.path().query("offset", offset);
@@ -467,7 +467,7 @@ fn page_links(filter: &Filter, listing: &Listing) -> Markup {
 }
 
 /// Renders the form that downloads all minions that pass `filter`.
-fn export_form(filter: &Filter) -> Markup {
+fn export_form(filter: &Filter) -> Html {
     html! {
         h2 { "Export" }
         p class="hint" { "The inventory has the minions of all pages of this list." }

@@ -11,7 +11,7 @@ use crate::session::{Viewer, redirect};
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_api::http::{HttpError, Operator, Query};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, minion};
@@ -166,7 +166,7 @@ impl Action {
 }
 
 /// Renders the form around `table`, which shows `page`, with the actions that `viewer` may use.
-pub(super) fn form(viewer: &Viewer, filter: &Filter, page: &MinionList, table: Markup) -> Markup {
+pub(super) fn form(viewer: &Viewer, filter: &Filter, page: &MinionList, table: Html) -> Html {
     html! {
         // After Back, a browser would restore the ticks by position, although rows may have moved.
         form class="selection" method="get" action="/ui/minions" autocomplete="off" {
@@ -193,17 +193,17 @@ pub(super) fn form(viewer: &Viewer, filter: &Filter, page: &MinionList, table: M
 }
 
 /// Renders the check box that selects all minions of `page`.
-pub(super) fn page_checkbox(page: &MinionList) -> Markup {
+pub(super) fn page_checkbox(page: &MinionList) -> Html {
     let ids: Vec<&str> = page.minions.iter().map(|minion| minion.id.as_str()).collect();
     checkbox("whole-page", &ids.join(","), "Select all minions on this page")
 }
 
 /// Renders the check box that selects the minion `id`.
-pub(super) fn minion_checkbox(id: &MinionId) -> Markup {
+pub(super) fn minion_checkbox(id: &MinionId) -> Html {
     checkbox(&format!("select-{id}"), id.as_str(), &format!("Select {id}"))
 }
 
-fn checkbox(id: &str, value: &str, label: &str) -> Markup {
+fn checkbox(id: &str, value: &str, label: &str) -> Html {
     html! {
         input type="checkbox" name="minion" id=(id) value=(value);
         label for=(id) { span class="unseen" { (label) } }

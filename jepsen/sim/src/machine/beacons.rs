@@ -27,7 +27,7 @@ pub(super) async fn send_events(context: &SimContext, host: Host, boot: u64, age
     let overflows = shape.automation == Some(Automation::Outage { overflows: true });
     let padding = "x".repeat(if overflows && host == CUT_OFF_MINION { LARGE_BYTES } else { 0 });
 
-    for number in 1_u64.. {
+    for number in 1..=u64::MAX {
         tokio::time::sleep(pause).await;
         if !context.clients_are_active.get() {
             continue;

@@ -31,7 +31,7 @@ pub(super) async fn send_events(
     rng.set_stream(STREAM * host.number() + boot);
 
     let sender = host.name();
-    for number in 1_u64.. {
+    for number in 1..=u64::MAX {
         let pause = Duration::from_millis(rng.random_range(SEND_PAUSE_MS));
         tokio::time::sleep(if due.get() > 0 { BURST_PAUSE } else { pause }).await;
         if !context.clients_are_active.get() || (context.shape.backlog && due.get() == 0) {

@@ -179,7 +179,7 @@ impl Schedules {
                 Some(RestoreTimes { lost_ms, unfrozen_ms }) if name != OWN => {
                     vec![self.from_ms..=*lost_ms.start(), *unfrozen_ms + interval_ms..=until_ms]
                 }
-                Some(_) | None => Vec::from([self.from_ms..=until_ms]),
+                Some(_) | None => std::iter::once(self.from_ms..=until_ms).collect(),
             };
 
             for minion in workloads.workers.iter().take(count) {

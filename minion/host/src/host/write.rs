@@ -570,7 +570,7 @@ fn withheld_from_group(file: &File) -> u32 {
 
     let mut acl = vec![0u8; XATTR_BYTES_MAX];
     let len = rustix::fs::fgetxattr(file, ACCESS_ACL, &mut acl[..]).unwrap_or(0);
-    let mut entries = acl.get(4..len).unwrap_or_default().chunks_exact(8);
+    let mut entries = acl.get(4..len).unwrap_or_default().as_chunks::<8>().0.iter();
     let group = entries.find(|entry| u16::from_le_bytes([entry[0], entry[1]]) == GROUP);
     group.map_or(0, |entry| u32::from(!entry[2] & 0o7) << 3)
 }
@@ -584,7 +584,7 @@ fn suspend_acl(acl: &mut [u8]) {
     const MASK: u16 = 0x10;
     const OTHER: u16 = 0x20;
 
-    for entry in acl.get_mut(4..).unwrap_or_default().chunks_exact_mut(8) {
+    for entry in acl.get_mut(4..).unwrap_or_default().as_chunks_mut::<8>().0 {
         if matches!(u16::from_le_bytes([entry[0], entry[1]]), MASK | OTHER) {
             entry[2..4].fill(0);
         }

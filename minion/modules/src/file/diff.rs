@@ -14,7 +14,7 @@ pub(super) const SHOWN_BYTES_MAX: u64 = 1 << 20;
 /// The number of bytes from which Salt decides whether a file is too binary for a diff.
 const SAMPLE_BYTES: usize = 512;
 
-/// The time limit for finding a minimal diff. After it, a longer diff is accepted.
+/// The time limit for finding a short diff. After it, a longer diff is accepted.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The text that takes the place of a diff with the setting `obfuscate_templates`.

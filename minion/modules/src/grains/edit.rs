@@ -159,7 +159,7 @@ fn set(grains: &Map, args: &Args, value: Value, destructive: bool) -> Result<Edi
         _ => {}
     }
 
-    match nest(grains, &key, &delimiter, Some(value).filter(|_| !deletes), force) {
+    match nest(grains, &key, &delimiter, (!deletes).then_some(value), force) {
         Ok(values) => Ok(Edit { returned: report("", &values, true), values, destructive }),
         Err(conflict) => refuse(conflict),
     }

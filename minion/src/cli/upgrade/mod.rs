@@ -34,7 +34,6 @@ use saltern_system::signals::exec_unless_stopping;
 use saltern_system::stdio::print_warning;
 use saltern_wire::Value;
 use saltern_wire::session::KeyStatus;
-use std::convert::Infallible;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
@@ -283,7 +282,7 @@ fn is_connected(status: &Status) -> bool {
 }
 
 /// Collects the exit status of each of `children`, which would otherwise remain as zombies.
-async fn reap(children: &mut Vec<Pid>) -> Infallible {
+async fn reap(children: &mut Vec<Pid>) -> ! {
     while !children.is_empty() {
         tokio::time::sleep(REAP_INTERVAL).await;
         children.retain(|child| {

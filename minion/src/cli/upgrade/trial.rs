@@ -10,7 +10,6 @@ use crate::guard::process::SYSTEMD_VARIABLES;
 use rustix::process::{Pid, Signal, kill_process};
 use saltern_states::upgrade::{Attempt, Phase, Programs};
 use saltern_system::signals::{StopSignals, exec_unless_stopping};
-use std::convert::Infallible;
 use std::io::Write;
 use std::path::Path;
 use std::process::Stdio;
@@ -187,7 +186,7 @@ struct Log {
 
 impl Log {
     /// Copies the log to the standard error of this process, and keeps its end. Cancel safe.
-    async fn forward(&mut self) -> Infallible {
+    async fn forward(&mut self) -> ! {
         let mut buffer = [0; 4096];
         while let Some(pipe) = &mut self.pipe {
             let Ok(count @ 1..) = pipe.read(&mut buffer).await else { break };

@@ -552,6 +552,23 @@ mod tests {
     }
 
     #[test]
+    fn an_integer_beyond_64_bits_keeps_its_digits() {
+        let yaml = "master: a\n\
+                    grains: {serial: 98765432109876543210}\n\
+                    mine_functions: {test.echo: [98765432109876543210]}\n";
+        let config = load_yaml(yaml, &[]).expect("valid");
+        assert_eq!(config.grains["serial"], "98765432109876543210");
+        assert_eq!(config.mine_functions[0].arguments[0], "98765432109876543210");
+    }
+
+    #[test]
+    fn numbers_and_booleans_may_be_quoted() {
+        let yaml = "mine_interval: '5'\nminion_id_caching: \"false\"\n";
+        let keys = MinionKeys::parse_yaml(yaml).expect("valid");
+        assert_eq!((keys.mine_interval, keys.minion_id_caching), (Some(5), Some(false)));
+    }
+
+    #[test]
     fn mine_functions_take_salts_forms() {
         let yaml = "mine_functions:\n  test.ping: []\n  network.ip_addrs:\n    interface: \
                     eth0\n  addr:\n    - mine_function: network.ip_addrs\n    - eth1\n    - cidr: \

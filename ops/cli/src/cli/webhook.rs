@@ -77,7 +77,7 @@ pub async fn run(command: WebhookCommand, session: &mut Session) -> Result<u8, C
             let request = CreateWebhookRequest { name, kind, secret, tag_prefix, replace };
             let response = session.client.send(CreateWebhook.body(&request)).await?;
             let webhook = session.unwrap_response(response)?;
-            let secret = Some(request.secret).filter(|_| !secret_stdin);
+            let secret = (!secret_stdin).then_some(request.secret);
             session.screen.show(&NewWebhook { webhook, secret })?;
         }
         WebhookCommand::List => {

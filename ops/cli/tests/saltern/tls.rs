@@ -6,6 +6,7 @@ use crate::shell::{saltern, saltern_with_env};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, PKCS_ED25519};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use saltern_model::access::proof::TokenProof;
+use saltern_system::tls::crypto_provider;
 use saltern_wire::crypto::PublicKey;
 use serde_json::json;
 use std::sync::Arc;
@@ -45,7 +46,7 @@ async fn start_https_master(ca: &Ca, name: &str) -> FakeHttpsMaster {
         .signed_by(&key, &ca.0)
         .expect("signed");
 
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = crypto_provider();
     let private_key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der()));
     let config = rustls::ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])

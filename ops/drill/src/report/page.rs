@@ -6,7 +6,7 @@ use crate::judge::{Findings, Verdict};
 use crate::markup::html_page;
 use crate::note::Note;
 use crate::timeline::draw;
-use maud::{Markup, html};
+use maud::{Html, html};
 use saltern_fleet::measure::Spread;
 use saltern_wire::time::human_millis;
 
@@ -41,7 +41,7 @@ pub fn page(report: &Report, notes: &[Note]) -> String {
 }
 
 /// Renders the title, the verdict and the follow-up actions.
-fn header(report: &Report) -> Markup {
+fn header(report: &Report) -> Html {
     let scenario = &report.scenario;
     let findings = &report.findings;
 
@@ -82,7 +82,7 @@ fn header(report: &Report) -> Markup {
 }
 
 /// Renders each objective with its measurement and whether it was met.
-fn objectives(report: &Report) -> Markup {
+fn objectives(report: &Report) -> Html {
     html! {
         section {
             h2 { "Objectives and results" }
@@ -106,7 +106,7 @@ fn objectives(report: &Report) -> Markup {
     }
 }
 
-fn timeline(notes: &[Note]) -> Markup {
+fn timeline(notes: &[Note]) -> Html {
     html! {
         section {
             h2 { "Timeline" }
@@ -122,7 +122,7 @@ fn timeline(notes: &[Note]) -> Markup {
 
 /// Renders the section of a drill's HTML report with the duration of each stage of the recovery,
 /// and the outages of writes and minions. Canaries are the minions that receive test jobs.
-fn recovery(findings: &Findings) -> Markup {
+fn recovery(findings: &Findings) -> Html {
     let recovery = findings.recovery;
     let stages = [
         ("failure detected (no other master follows the old leader)", recovery.detect_ms),
@@ -165,7 +165,7 @@ fn recovery(findings: &Findings) -> Markup {
 }
 
 /// Renders a table row with the percentiles of a duration that was measured in milliseconds.
-fn percentile_row(label: &str, spread: Spread) -> Markup {
+fn percentile_row(label: &str, spread: Spread) -> Html {
     let percentiles = [spread.p50, spread.p99, spread.max].map(human_millis);
 
     html! {
@@ -183,7 +183,7 @@ fn optional_millis(millis: Option<u64>) -> String {
 
 /// Renders the section of a drill's HTML report on how many operations were lost or duplicated, and
 /// what was checked to find that out. Canaries are the minions that receive test jobs.
-fn consistency(findings: &Findings) -> Markup {
+fn consistency(findings: &Findings) -> Html {
     let counts = &findings.counts;
     let (lost_count, lost) = &findings.lost;
     let (duplicated_count, duplicated) = &findings.duplicated;
@@ -220,10 +220,10 @@ fn consistency(findings: &Findings) -> Markup {
 
 /// Compares the measurements with the forecast and with the previous run. Renders nothing if
 /// neither exists.
-fn comparisons(report: &Report) -> Markup {
+fn comparisons(report: &Report) -> Html {
     let forecast_rows = report.forecast_rows();
     if forecast_rows.is_empty() && report.previous.is_none() {
-        return Markup::default();
+        return Html::default();
     }
 
     html! {
@@ -245,7 +245,7 @@ fn comparisons(report: &Report) -> Markup {
 }
 
 /// Renders this run next to the previous run of the same scenario on the same cluster.
-fn previous_run(report: &Report) -> Markup {
+fn previous_run(report: &Report) -> Html {
     let Some(previous) = &report.previous else {
         return html! {
             p class="soft" {
@@ -274,7 +274,7 @@ fn previous_run(report: &Report) -> Markup {
 }
 
 /// Renders the planned steps of the drill and the log of its run.
-fn steps_and_log(report: &Report, notes: &[Note]) -> Markup {
+fn steps_and_log(report: &Report, notes: &[Note]) -> Html {
     let log = notes.iter().filter_map(log_line).take(LOG_LINES_MAX);
 
     html! {
@@ -325,7 +325,7 @@ fn log_line(note: &Note) -> Option<(u64, String)> {
 }
 
 /// Renders the details that identify this run, and the command that repeats it.
-fn about(report: &Report) -> Markup {
+fn about(report: &Report) -> Html {
     let versions: Vec<String> =
         report.versions.iter().map(|(name, version)| format!("{name} {version}")).collect();
     let command = format!(

@@ -328,7 +328,7 @@ struct ActionSpans {
 pub fn parse(file: &str, text: &str) -> Result<Scenario, ScenarioError> {
     let error_at =
         |line: u64, cause: String| ScenarioError { file: file.into(), line: line.max(1), cause };
-    let options = serde_saphyr::options! { strict_booleans: true };
+    let options = serde_saphyr::options! { strict_booleans: true, coerce_quoted_scalars: true };
     let scenario: Scenario =
         serde_saphyr::from_str_with_options(text, options).map_err(|error| {
             let line = error.location().map_or(1, |location| location.line());

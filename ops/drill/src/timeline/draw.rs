@@ -5,7 +5,7 @@
 //! in light and dark mode. Each shape has a `<title>`, which browsers show as a tooltip.
 
 use super::{Band, Series, StepStats};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// The width of the drawing. All lengths are in SVG user units.
 const WIDTH: f64 = 1_100.0;
@@ -31,13 +31,13 @@ const LATENCY_MS: (f64, f64) = (1.0, 10_000.0);
 /// A drawing in progress. Rows are added from top to bottom.
 struct Drawing<'a> {
     series: &'a Series,
-    shapes: Vec<Markup>,
+    shapes: Vec<Html>,
     /// The vertical position of the top of the next row.
     y: f64,
 }
 
 /// Draws the timeline of a run as an `svg` element.
-pub fn time_line(series: &Series) -> Markup {
+pub fn time_line(series: &Series) -> Html {
     let mut drawing = Drawing { series, shapes: Vec::new(), y: 6.0 };
 
     // Draw the rows of labelled time spans (lanes). Each closure gives a span's CSS class.

@@ -18,7 +18,6 @@ use saltern_wire::job::Outcome;
 use saltern_wire::peer::{PeerReturn, RETURNS_BYTES_MAX};
 use saltern_wire::target::Target;
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use tokio::sync::Semaphore;
 
 /// The maximum number of questions of one host that are answered at the same time. A minion has no
@@ -75,7 +74,7 @@ impl<'a> Server<'a> {
     }
 
     /// Answers the questions that arrive through `tunnel`, until the future is dropped.
-    pub(super) async fn serve(&self, tunnel: &Tunnel) -> Infallible {
+    pub(super) async fn serve(&self, tunnel: &Tunnel) -> ! {
         let accept = move |()| async move { Some((tunnel.accept().await.ok()?, ())) };
         let streams = futures::stream::unfold((), accept);
         let serve_one = move |stream| async move {

@@ -6,7 +6,6 @@ use super::error::LoginError;
 use super::process::{self, DRAIN_TIMEOUT, Exit, SSH_FAILED};
 use super::programs::Programs;
 use crate::roster::Host;
-use std::convert::Infallible;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 
 /// The maximum size of each of a command's two outputs, which are held in memory.
@@ -108,7 +107,7 @@ async fn run(
     let write = async move {
         let _ = stdin.write_all(input).await;
         drop(stdin);
-        std::future::pending::<Infallible>().await
+        std::future::pending::<!>().await
     };
 
     let mut stdout = Vec::new();

@@ -114,7 +114,7 @@ pub(super) fn merge(minion: &Minion, arguments: &Arguments) -> Result {
     let sources = [
         (!omits_options).then(|| options_with(minion, &key)).transpose()?,
         get(&minion.pillar, "master").filter(|_| !arguments.flag(3, "omit_master", false)),
-        Some(minion.pillar.clone()).filter(|_| !arguments.flag(4, "omit_pillar", false)),
+        (!arguments.flag(4, "omit_pillar", false)).then(|| minion.pillar.clone()),
     ];
     let found = sources.iter().flatten().filter_map(|source| get(source, key.as_str()));
     let merged = found.filter(|value| !value.is_none()).reduce(|strong, weak| {

@@ -893,8 +893,7 @@ fn match_filter_by(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
 /// Implements `match.ifelse`, whose arguments are pairs of a target and a value, followed by a
 /// default. Returns the value of the first target that matches the minion.
 fn match_ifelse(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
-    let branches = arguments.variadic().chunks_exact(2);
-    let [default] = branches.remainder() else {
+    let (branches, [default]) = arguments.variadic().as_chunks::<2>() else {
         return Err(template_error(
             "ifelse needs an odd number of arguments: pairs of a target and a value, and a default",
         ));

@@ -16,7 +16,6 @@ use saltern_system::clock::SystemClock;
 use saltern_system::lock::Mutex;
 use saltern_wire::io::Clock;
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -52,7 +51,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(120);
 const CUT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The result of a loop that runs for as long as its connection.
-pub(super) type Ended = Result<Infallible, DisconnectReason>;
+pub(super) type Ended = Result<!, DisconnectReason>;
 
 /// One TCP connection from a stock minion. It belongs to the task that serves it.
 pub(super) struct Connection {

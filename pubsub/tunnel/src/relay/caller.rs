@@ -7,7 +7,6 @@ use crate::tunnel::Tunnel;
 use saltern_wire::io::{Address, LinkReceiver, LinkSender, Transport, TransportError};
 use saltern_wire::limits::NOISE_MESSAGE_BYTES_MAX;
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -97,10 +96,7 @@ async fn connect(
 }
 
 /// Confirms the link to the host, and then passes the master's messages on until one side fails.
-async fn pass_to_host(
-    mut master: Box<dyn LinkReceiver>,
-    mut host: StreamSender,
-) -> Option<Infallible> {
+async fn pass_to_host(mut master: Box<dyn LinkReceiver>, mut host: StreamSender) -> Option<!> {
     host.send_bytes(&[]).await.ok()?;
     loop {
         let message = master.recv().await.ok()?;

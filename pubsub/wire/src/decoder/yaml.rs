@@ -6,15 +6,33 @@ use super::VALUE_BYTES;
 use crate::limits::VALUE_DEPTH_MAX;
 use crate::{Map, Value};
 use serde::Deserialize;
-use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::de::{
+    DeserializeOwned, DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess,
+    Visitor,
+};
 use serde_saphyr::budget::BudgetBreach;
 use serde_saphyr::{NonFiniteFloatPolicy, Options};
 
+/// The maximum number of keys, values, lists and mappings in a document.
+const NODES_MAX: usize = 250_000;
+
 /// Parses a YAML document. Only `true` and `false` are booleans, so `yes` and `no` stay strings.
 ///
-/// Fails if `text` is not valid YAML or exceeds the parser's default limits.
+/// Fails if `text` is not valid YAML, has more than 250,000 nodes, or exceeds another of the
+/// parser's default limits.
 pub fn from_yaml(text: &str) -> Result<Value, Box<serde_saphyr::Error>> {
-    parse_yaml(text, serde_saphyr::options! { strict_booleans: true })
+    let budget = serde_saphyr::budget! { max_nodes: NODES_MAX };
+    parse_yaml(text, serde_saphyr::options! { strict_booleans: true, budget: budget })
+}
+
+/// Deserializes a `T` that holds values of any type, such as a [`Map`], from YAML. An integer that
+/// needs more than 64 bits, such as a job id, becomes a string. [`Value`] itself would refuse it.
+///
+/// Fails if the parser fails, or if the value does not have the shape of `T`.
+pub fn deserialize_yaml_value<'de, D: Deserializer<'de>, T: DeserializeOwned>(
+    parser: D,
+) -> Result<T, D::Error> {
+    T::deserialize(AnyValue.deserialize(parser)?).map_err(D::Error::custom)
 }
 
 /// Parses a YAML document from a client like [`from_yaml`].
@@ -29,7 +47,7 @@ pub(crate) fn from_untrusted_yaml(
         let budget = serde_saphyr::budget! {
             max_depth: VALUE_DEPTH_MAX,
             max_aliases: 0,
-            max_nodes: values_max.min(serde_saphyr::Budget::default().max_nodes),
+            max_nodes: values_max.min(NODES_MAX),
             max_merge_keys: merge_keys_max,
             // The parser keeps a copy of a value for each anchor around it.
             max_recorded_anchor_events: values_max,
@@ -63,7 +81,10 @@ fn is_about_merge_keys(error: &serde_saphyr::Error) -> bool {
 fn parse_yaml(text: &str, mut options: Options) -> Result<Value, Box<serde_saphyr::Error>> {
     // The parser would read a short commit id such as 8e12345 as an infinite number.
     options.non_finite_float_policy = NonFiniteFloatPolicy::AsString;
-    let first: Value = serde_saphyr::from_str_with_options(text, options.clone())?;
+    let first =
+        serde_saphyr::with_deserializer_from_str_with_options(text, options.clone(), |parser| {
+            AnyValue.deserialize(parser)
+        })?;
     Ok(serde_saphyr::with_deserializer_from_str_with_options(text, options, |parser| {
         SecondPass(&first).deserialize(parser)
     })?)
@@ -74,6 +95,73 @@ pub(crate) fn number_or_text(word: &str) -> Value {
     let number =
         word.parse::<serde_json::Number>().ok().filter(|number| number.to_string() == word);
     number.map_or_else(|| word.into(), Value::Number)
+}
+
+/// A deserializer like that of [`Value`], which also accepts integers of 128 bits, as strings.
+struct AnyValue;
+
+impl<'de> DeserializeSeed<'de> for AnyValue {
+    type Value = Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<Value, D::Error> {
+        parser.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for AnyValue {
+    type Value = Value;
+
+    fn expecting(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str("any value")
+    }
+
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_i64<E>(self, number: i64) -> Result<Value, E> {
+        Ok(number.into())
+    }
+
+    fn visit_u64<E>(self, number: u64) -> Result<Value, E> {
+        Ok(number.into())
+    }
+
+    fn visit_i128<E>(self, number: i128) -> Result<Value, E> {
+        Ok(number.to_string().into())
+    }
+
+    fn visit_u128<E>(self, number: u128) -> Result<Value, E> {
+        Ok(number.to_string().into())
+    }
+
+    fn visit_f64<E>(self, number: f64) -> Result<Value, E> {
+        Ok(number.into())
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<Value, E> {
+        Ok(text.into())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
+        let mut list = Vec::new();
+        while let Some(item) = items.next_element_seed(Self)? {
+            list.push(item);
+        }
+        Ok(list.into())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
+        let mut map = Map::new();
+        while let Some(key) = entries.next_key()? {
+            map.insert(key, entries.next_value_seed(Self)?);
+        }
+        Ok(map.into())
+    }
 }
 
 /// A deserializer for the second pass over a YAML document. It holds the value from the first pass,

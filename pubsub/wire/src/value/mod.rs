@@ -7,7 +7,7 @@
 mod parse;
 mod python;
 
-pub use crate::decoder::yaml::from_yaml;
+pub use crate::decoder::yaml::{deserialize_yaml_value, from_yaml};
 pub use parse::{TooComplex, from_word};
 pub use python::{quoted, repr};
 

@@ -70,7 +70,7 @@ impl Reader {
         }
 
         // Git ends each object with a line break.
-        self.output.read_exact(&mut [b'\n']).map_err(|error| self.io_failure(error))
+        self.output.read_exact(&mut [0]).map_err(|error| self.io_failure(error))
     }
 
     fn send(&mut self, requests: String) -> Result<(), RepositoryError> {

@@ -17,8 +17,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
 
     let mut phases_by_provider: BTreeMap<String, Vec<MachinePhase>> = BTreeMap::new();
     for machine in &list.machines {
-        // The encoder does not escape the values of labels.
-        let provider = machine.provider.name.replace(['"', '\\', '\n'], "_");
+        let provider = machine.provider.name.clone();
         phases_by_provider.entry(provider).or_default().push(machine.phase);
     }
     if phases_by_provider.is_empty() {

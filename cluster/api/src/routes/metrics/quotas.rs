@@ -14,9 +14,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api, scope: &ReadScope) {
     // This series keeps the metric from disappearing while no account is over its quota.
     usages.get_or_create(&vec![("account", String::new())]).set(0);
     for over in storage::over_quota(api, scope) {
-        // The encoder escapes nothing, and a user's name comes from an identity provider.
-        let name = over.name.replace(['"', '\\', '\n'], "_");
-        let labels = vec![("account", format!("{} {name}", over.account.noun()))];
+        let labels = vec![("account", format!("{} {}", over.account.noun(), over.name))];
         usages.get_or_create(&labels).set(cast::saturating::<i64>(over.used_bytes));
     }
 

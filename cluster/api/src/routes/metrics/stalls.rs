@@ -45,16 +45,13 @@ pub(super) fn register(
     found: &StalledWork,
     now: LogicalTime,
 ) {
-    // The encoder escapes nothing.
-    let escaped = |text: &str| text.replace(['"', '\\', '\n'], "_");
-
     let stalled = Family::<Labels, Gauge>::default();
     for kind in StallKind::ALL {
         let set = |subject: &str, waits_for: &str, duration: Duration| {
             let labels = vec![
                 ("kind", kind.as_str().to_owned()),
-                ("subject", escaped(subject)),
-                ("waits_for", escaped(waits_for)),
+                ("subject", subject.to_owned()),
+                ("waits_for", waits_for.to_owned()),
             ];
             stalled.get_or_create(&labels).set(cast::saturating::<i64>(duration.as_secs()));
         };

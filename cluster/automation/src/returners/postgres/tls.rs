@@ -3,7 +3,7 @@
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{
-    CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature,
+    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{
@@ -13,6 +13,7 @@ use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 use saltern_model::automation::returner::postgres::{Options, SslMode};
+use saltern_system::tls::crypto_provider;
 use saltern_wire::io::Disk;
 use std::fmt::Display;
 use std::path::Path;
@@ -26,7 +27,7 @@ const PEM_BYTES_MAX: u64 = 8 << 20;
 ///
 /// Fails if a file is missing or invalid.
 pub(super) fn connector(disk: &dyn Disk, options: &Options) -> Result<MakeRustlsConnect, String> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = crypto_provider();
     let roots = options.root_certificates.as_deref();
     let verifier = Verifier {
         chain: roots.map(|roots| chain_verifier(disk, roots, options, &provider)).transpose()?,

@@ -59,10 +59,7 @@ impl MeshService for Peer {
         };
 
         let decrement = |left: usize| left.checked_sub(1);
-        if self
-            .responses_to_lose
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, decrement)
-            .is_ok()
+        if self.responses_to_lose.try_update(Ordering::SeqCst, Ordering::SeqCst, decrement).is_ok()
         {
             return Response::Failed("the answer was lost".into());
         }
@@ -257,7 +254,7 @@ impl WriteLimitedDisk {
     /// Counts one write to `path`. Fails with `StorageFull` if no writes are left.
     fn count_write(&self, path: &Path) -> IoResult<()> {
         let decrement = |left: usize| left.checked_sub(1);
-        let taken = self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, decrement);
+        let taken = self.0.try_update(Ordering::SeqCst, Ordering::SeqCst, decrement);
         taken
             .map(drop)
             .map_err(|_| Error::new(ErrorKind::StorageFull, format!("{}: no room", path.display())))

@@ -255,7 +255,7 @@ fn key_changes(current: &Map, branch: &Map, prefix: &str) -> Vec<PreviewChange> 
 fn moved_positions(current: &Highstate, branch: &Highstate) -> BTreeSet<usize> {
     let [old, new] = [current, branch]
         .map(|side| Vec::from_iter(side.iter().map(|(compiled, _)| compiled.tag.as_str())));
-    let steps = capture_diff_slices(Algorithm::Myers, &old, &new);
+    let steps = capture_diff_slices(Algorithm::RawMyers, &old, &new);
     let unequal = steps.iter().filter(|step| step.tag() != DiffTag::Equal);
     unequal.flat_map(|step| step.new_range()).collect()
 }

@@ -347,7 +347,10 @@ fn read_config(file: &Path) -> Result<Value, CliError> {
 
     // Without strict booleans, a phase or a minion called `on` or `no` would not be text.
     let options = serde_saphyr::options! { strict_booleans: true };
-    let config: Value = serde_saphyr::from_str_with_options(&text, options)
+    let config: Value =
+        serde_saphyr::with_deserializer_from_str_with_options(&text, options, |parser| {
+            saltern_wire::value::deserialize_yaml_value(parser)
+        })
         .map_err(|error| failure(error.to_string()))?;
 
     if config.is_null() {

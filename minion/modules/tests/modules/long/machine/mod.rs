@@ -648,6 +648,8 @@ fn pip_installs_into_a_users_virtualenv_as_that_user() {
 /// directory of public formulas, they are compared too, which takes much longer.
 #[test]
 fn stock_salt_and_saltern_leave_equal_machines() {
-    let minion = std::env::current_exe().expect("this program").with_file_name("../saltern-minion");
+    // This test is in PROFILE/build/PACKAGE/HASH/out, and the programs are in PROFILE.
+    let program = std::env::current_exe().expect("this program");
+    let minion = program.ancestors().nth(5).expect("a profile").join("saltern-minion");
     println!("{}", run_salt_tool("compare", &[format!("--minion={}", minion.display())]));
 }

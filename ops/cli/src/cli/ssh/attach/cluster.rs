@@ -12,7 +12,6 @@ use saltern_tunnel::relay::MasterAddresses;
 use saltern_wire::MinionId;
 use saltern_wire::io::Address;
 use saltern_wire::job::Progress;
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -60,7 +59,7 @@ pub(super) async fn follow_masters(
     mut client: Client,
     extra: &[Address],
     masters: watch::Sender<MasterAddresses>,
-) -> Infallible {
+) -> ! {
     loop {
         tokio::time::sleep(MASTERS_REFRESH_INTERVAL).await;
         if let Ok(status) = status(&mut client).await {
