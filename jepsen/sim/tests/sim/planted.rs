@@ -12,8 +12,12 @@ const SEEDS_MAX: u64 = 8;
 
 /// The messages that indicate the loss of a committed entry. Depending on the seed, either one of
 /// our checkers or Raft's own assertion detects the loss first.
-const COMMITTED_IS_LOST: &[&str] =
-    &["applied different entries", "with a log that ends at", "self.committed()"];
+const COMMITTED_IS_LOST: &[&str] = &[
+    "applied different entries",
+    "with a log that ends at",
+    "self.committed()",
+    "differs from that of the majority",
+];
 
 /// The message that indicates a doubled reaction.
 const REACTION_IS_DOUBLED: &[&str] = &[" started 2 times"];
