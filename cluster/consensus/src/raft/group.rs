@@ -8,7 +8,7 @@ use crate::mesh::message::UnreadableProposal;
 use crate::raft::batch::ProposalBatcher;
 use crate::raft::leader_contact::{LeaderContact, LeaderContactTimes};
 use crate::raft::log::RaftLog;
-use crate::raft::machine::Machine;
+use crate::raft::machine::{Machine, RaftMachine};
 use crate::raft::meters::Meters;
 use crate::raft::metrics_view::{LeaderSummary, MetricsView};
 use crate::raft::network::NetworkFactory;
@@ -195,7 +195,8 @@ impl Group {
         );
 
         let raft_log = RaftLog::new(log.clone(), machine.disk_work().clone());
-        let raft = Raft::new(id.0, Arc::new(raft_config), network, raft_log, machine.clone())
+        let raft_machine = RaftMachine::new(machine.clone(), raft_log.clone());
+        let raft = Raft::new(id.0, Arc::new(raft_config), network, raft_log, raft_machine)
             .await
             .map_err(|error| GroupError::Stopped(error.to_string()))?;
 

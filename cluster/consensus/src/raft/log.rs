@@ -4,6 +4,7 @@ use crate::raft::machine::{DiskWork, proposal_of};
 use crate::raft::types::{Entry, LogId, LogRecord, Types, Vote, pack, unpack};
 use futures::{Stream, TryStreamExt};
 use openraft::OptionalSend;
+use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use saltern_store::Log;
 use saltern_store::log::WriteCallback;
@@ -30,13 +31,19 @@ impl RaftLog {
         Self { log, disk_work }
     }
 
-    /// Reads as many entries of the range `start..end` as fit into one append message.
+    /// Reads as many entries of the range `start..end` as fit into `bytes_max` bytes, and the first
+    /// one in any case. Returns no entries if the log ends before `start`.
     ///
     /// Entries that are not cached are read on another thread, so that the Raft thread remains free
     /// to send heartbeats.
-    async fn read_chunk(&self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+    pub(super) async fn read_chunk(
+        &self,
+        start: u64,
+        end: u64,
+        bytes_max: usize,
+    ) -> io::Result<Vec<Entry>> {
         let log = self.clone();
-        let read = move || log.read(start..end, Some(READ_BYTES_MAX));
+        let read = move || log.read(start..end, Some(bytes_max));
         if self.log.is_cached(start) { read() } else { self.disk_work.run(read).await? }
     }
 
@@ -49,6 +56,12 @@ impl RaftLog {
         let records = self.log.read(start..end, bytes_max).map_err(fatal)?;
         Ok(records.into_iter().map(|record| record.0).collect())
     }
+}
+
+/// Replaces an entry that has a proposal with a blank one. A membership stays, because openraft
+/// copies it into its response to the change.
+fn without_proposal(entry: Entry) -> Entry {
+    if proposal_of(&entry).is_some() { Entry::new_blank(entry.log_id) } else { entry }
 }
 
 /// Converts `range` into an inclusive start index and an exclusive end index.
@@ -95,8 +108,11 @@ impl RaftLogReader<Types> for RaftLog {
         self.read(range, None)
     }
 
-    /// Streams the entries in `range`, for the state machine. They are read in chunks, so that the
-    /// Raft thread is never busy for long.
+    /// Streams the entries in `range` for the state machine, **without their proposals**.
+    ///
+    /// openraft holds the whole range in memory until it is applied, and a thousand entries of the
+    /// next ranges too, whatever their size. So the state machine takes only the ids from here, and
+    /// reads each batch just before it applies it.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -111,14 +127,12 @@ impl RaftLogReader<Types> for RaftLog {
                     return Ok(None);
                 }
 
-                let chunk = log.read_chunk(start, end).await?;
+                let chunk = log.read_chunk(start, end, READ_BYTES_MAX).await?;
 
                 // An empty chunk means that the log ends before `end`, so end the stream.
                 let next = chunk.last().map_or(end, |entry| entry.log_id.index() + 1);
-                Ok::<_, io::Error>(Some((
-                    futures::stream::iter(chunk.into_iter().map(Ok)),
-                    (log, next),
-                )))
+                let entries = chunk.into_iter().map(without_proposal).map(Ok);
+                Ok::<_, io::Error>(Some((futures::stream::iter(entries), (log, next))))
             });
         Box::pin(chunks.try_flatten())
     }
@@ -128,7 +142,7 @@ impl RaftLogReader<Types> for RaftLog {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
-        self.read_chunk(start, end).await
+        self.read_chunk(start, end, READ_BYTES_MAX).await
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {

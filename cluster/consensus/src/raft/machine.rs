@@ -1,6 +1,7 @@
 //! Implements openraft's state machine on top of [`saltern_store::Tables`]. It applies committed
 //! entries, and builds and installs snapshots.
 
+use crate::raft::log::RaftLog;
 use crate::raft::subscribers::{Filter, LAG_MAX, Observer, Subscribers};
 use crate::raft::types::{
     EncodedProposal, Entry, LogId, Membership, SnapshotMeta, Types, Written, pack, unpack,
@@ -8,9 +9,7 @@ use crate::raft::types::{
 use crate::space::{SpaceLevel, SpaceMonitor};
 use futures::{Stream, StreamExt};
 use openraft::alias::SnapshotOf;
-use openraft::storage::{
-    ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot,
-};
+use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot};
 use openraft::{EntryPayload, OptionalSend};
 use saltern_store::command::{Command, Effect, JobCommand, Proposal, Reply};
 use saltern_store::{
@@ -342,47 +341,62 @@ fn decode_entry(tables: &Tables, entry: &Entry) -> io::Result<CommittedEntry> {
     Ok(CommittedEntry { index, position: pack(&entry.log_id), payload, proposal_bytes })
 }
 
-/// Splits the `ready` entries into batches of at most [`APPLY_BYTES_MAX`] bytes. A larger entry
-/// gets a batch of its own.
-fn split_by_size(ready: Vec<EntryResponder<Types>>) -> Vec<Vec<EntryResponder<Types>>> {
-    let mut batches = Vec::<Vec<_>>::new();
-    let mut bytes = 0_usize;
-    for (entry, responder) in ready {
-        let len = proposal_of(&entry).map_or(0, EncodedProposal::len);
-        bytes += len;
-
-        match batches.last_mut() {
-            Some(batch) if bytes <= APPLY_BYTES_MAX => batch.push((entry, responder)),
-            Some(_) | None => {
-                batches.push(vec![(entry, responder)]);
-                bytes = len;
-            }
-        }
-    }
-
-    batches
+/// This master's [`Machine`], in the form that openraft requires.
+pub struct RaftMachine {
+    machine: Machine,
+    log: RaftLog,
 }
 
-impl RaftStateMachine<Types> for Machine {
+impl RaftMachine {
+    /// Wraps `machine`, which applies the committed entries of `log`.
+    pub(super) fn new(machine: Machine, log: RaftLog) -> Self {
+        Self { machine, log }
+    }
+
+    /// Reads the next batch to apply: the first of the `committed` entries, and as many more as fit
+    /// into [`APPLY_BYTES_MAX`] bytes.
+    ///
+    /// Fails if the log cannot be read, or does not have these entries.
+    async fn read_batch(&self, committed: &[EntryResponder<Types>]) -> io::Result<Vec<Entry>> {
+        let Some((first, _)) = committed.first() else { return Ok(Vec::new()) };
+        let start = first.log_id.index();
+        let end = start + committed.len() as u64;
+        let batch = self.log.read_chunk(start, end, APPLY_BYTES_MAX).await?;
+
+        let ids_match =
+            batch.iter().zip(committed).all(|(read, (entry, _))| read.log_id == entry.log_id);
+        if batch.is_empty() || !ids_match {
+            return Err(io::Error::other(format!(
+                "the Raft log lacks committed entries from index {start} on; this is a bug, so \
+                 please report it"
+            )));
+        }
+        Ok(batch)
+    }
+}
+
+impl RaftStateMachine<Types> for RaftMachine {
     type SnapshotData = Files;
     type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), io::Error> {
-        self.applied_position_and_membership()
+        self.machine.applied_position_and_membership()
     }
 
+    /// Applies the entries of the log that have the ids of `entries`. They are read again, because
+    /// [`RaftLog`] leaves out the proposals of `entries` to save memory.
     async fn apply<Strm>(&mut self, entries: Strm) -> Result<(), io::Error>
     where
         Strm: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut batches = entries.ready_chunks(APPLY_BATCH_MAX);
-        while let Some(batch) = batches.next().await {
-            for piece in split_by_size(batch.into_iter().collect::<io::Result<_>>()?) {
-                let (entries, responders): (_, Vec<Option<ApplyResponder<Types>>>) =
-                    piece.into_iter().unzip();
-                let results = self.apply_off_thread(entries).await?;
+        let mut chunks = entries.ready_chunks(APPLY_BATCH_MAX);
+        while let Some(chunk) = chunks.next().await {
+            let mut committed = chunk.into_iter().collect::<io::Result<Vec<_>>>()?;
+            while !committed.is_empty() {
+                let batch = self.read_batch(&committed).await?;
+                let results = self.machine.apply_off_thread(batch).await?;
 
-                for (responder, written) in responders.into_iter().zip(results) {
+                for ((_, responder), written) in committed.drain(..results.len()).zip(results) {
                     if let Some(responder) = responder {
                         responder.send(written);
                     }
@@ -395,11 +409,11 @@ impl RaftStateMachine<Types> for Machine {
 
     /// Returns a builder. openraft sets `force` if it cannot start without a new snapshot.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
-        Some(SnapshotBuilder { machine: self.clone(), may_use_reserve: force })
+        Some(SnapshotBuilder { machine: self.machine.clone(), may_use_reserve: force })
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        SnapshotBuilder { machine: self.clone(), may_use_reserve: false }
+        SnapshotBuilder { machine: self.machine.clone(), may_use_reserve: false }
     }
 
     async fn install_snapshot(
@@ -407,22 +421,20 @@ impl RaftStateMachine<Types> for Machine {
         _meta: &SnapshotMeta,
         files: Files,
     ) -> Result<(), io::Error> {
-        let machine = self.clone();
+        let Machine { tables, disk_work, subscribers, applied, .. } = &self.machine;
+        let machine = self.machine.clone();
         let replaced =
-            self.disk_work.run(move || machine.install(&files)).await?.map_err(io::Error::other)?;
-        self.applied.send_replace(self.tables.applied_index());
-        self.subscribers.send(&replaced);
-        tracing::info!(
-            index = self.tables.applied_index(),
-            "installed a Raft snapshot from the leader"
-        );
+            disk_work.run(move || machine.install(&files)).await?.map_err(io::Error::other)?;
+        applied.send_replace(tables.applied_index());
+        subscribers.send(&replaced);
+        tracing::info!(index = tables.applied_index(), "installed a Raft snapshot from the leader");
         Ok(())
     }
 
     async fn get_current_snapshot(
         &mut self,
     ) -> Result<Option<SnapshotOf<Types, Files>>, io::Error> {
-        self.snapshots.current().map(Self::to_raft_snapshot).transpose()
+        self.machine.snapshots.current().map(Machine::to_raft_snapshot).transpose()
     }
 }
 
@@ -459,6 +471,89 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
                 }
                 Err(error) => return Err(io::Error::other(error)),
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::types::LogRecord;
+    use futures::TryStreamExt;
+    use openraft::entry::RaftEntry;
+    use openraft::storage::RaftLogReader;
+    use openraft::testing::log_id;
+    use saltern_store::command::EventCommand;
+    use saltern_store::kv::memory::MemoryEngine;
+    use saltern_store::{FlushBy, Log, StoreHealth};
+    use saltern_wire::opaque::Opaque;
+    use saltern_wire::{LogicalTime, MasterId};
+    use std::path::Path;
+
+    /// Returns a state machine with empty tables, whose log has `count` proposals of `bytes` each.
+    /// They are from term 1, and begin at index 1.
+    fn machine_with_log(count: u64, bytes: usize) -> RaftMachine {
+        let engine = Arc::new(MemoryEngine::new());
+        let health = StoreHealth::new;
+        let log = Log::open(&*engine, Path::new("/log"), FlushBy::Caller, health()).unwrap();
+        let tables = Tables::open(engine.clone(), Path::new("/state"), health()).unwrap();
+        let snapshots = Snapshots::open(engine, Path::new("/snapshots"), health()).unwrap();
+
+        let data = Opaque::from_bytes(vec![0; bytes]);
+        let proposal = Proposal {
+            request: None,
+            by: MasterId(1),
+            stamp: LogicalTime::ZERO,
+            command: Command::Event(EventCommand::Send { tag: "a".into(), data }),
+            actor: None,
+            api_response: None,
+        };
+        for index in 1..=count {
+            let payload = EntryPayload::Normal(EncodedProposal::new(&proposal).unwrap());
+            let entry = Entry::new(log_id::<Types>(1, 1, index), payload);
+            log.append(vec![LogRecord(entry)], Box::new(Result::unwrap));
+        }
+
+        let space = SpaceMonitor::unlimited(MasterId(1));
+        let machine = Machine::new(tables, Arc::new(snapshots), DiskWork::InPlace, space);
+        RaftMachine::new(machine, RaftLog::new(log, DiskWork::InPlace))
+    }
+
+    async fn apply(machine: &mut RaftMachine, entries: Vec<Entry>) -> io::Result<()> {
+        let without_responders = entries.into_iter().map(|entry| Ok((entry, None)));
+        machine.apply(futures::stream::iter(without_responders)).await
+    }
+
+    #[tokio::test]
+    async fn entries_that_wait_to_be_applied_hold_no_proposals() {
+        // The log caches less than half of these entries.
+        let mut machine = machine_with_log(120, 150 * 1024);
+        let mut effects = machine.machine.effects();
+
+        // Collect the range before any of it is applied, as openraft does.
+        let waiting: Vec<Entry> =
+            machine.log.entries_stream(1..=120).await.try_collect().await.unwrap();
+        assert_eq!(waiting.iter().filter_map(proposal_of).count(), 0);
+        apply(&mut machine, waiting).await.unwrap();
+
+        for index in 1..=120 {
+            let entry = effects.try_recv().unwrap();
+            assert_eq!(entry.index, index);
+            assert!(matches!(entry.applied, Ok(Reply::Sent { .. })), "{:?}", entry.applied);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_committed_entry_that_the_log_lacks_is_not_applied() {
+        let of_another_term = log_id::<Types>(2, 1, 1);
+        let beyond_the_end = log_id::<Types>(1, 1, 2);
+        for id in [of_another_term, beyond_the_end] {
+            let mut machine = machine_with_log(1, 10);
+
+            let applied = apply(&mut machine, vec![Entry::new_blank(id)]).await;
+
+            assert!(applied.is_err(), "{id}");
+            assert_eq!(machine.machine.tables.applied_index(), 0);
         }
     }
 }

@@ -41,7 +41,7 @@ pub type Membership = StoredMembershipOf<Types>;
 /// The metadata of a snapshot: its last log id and its membership.
 pub type SnapshotMeta = SnapshotMetaOf<Types>;
 /// A handle to the running openraft core.
-pub type Raft = openraft::Raft<Types, crate::raft::machine::Machine>;
+pub type Raft = openraft::Raft<Types, crate::raft::machine::RaftMachine>;
 
 /// A proposal in the encoded form in which the Raft log stores it.
 ///
