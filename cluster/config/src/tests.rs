@@ -64,6 +64,20 @@ fn numbers_and_booleans_may_be_quoted() {
 }
 
 #[test]
+fn an_integer_beyond_64_bits_is_never_rounded() {
+    let digits = "20270108132652847201";
+
+    let options =
+        load(&format!("salt_options: {{key: {digits}}}")).expect("valid").pillar.bridge.options;
+    assert_eq!(options["key"], digits);
+
+    for yaml in ["salt_api: {saltgui: {key: N}}", "ext_pillar: [{cmd_json: N}]"] {
+        let message = refused(&yaml.replace('N', digits));
+        assert!(message.contains("put it in quotes"), "{message}");
+    }
+}
+
+#[test]
 fn remote_write_refuses_options_that_it_cannot_obey() {
     let yaml = |options: &str| format!("statistics_remote_write: {{{options}}}\n");
     let config = load(&yaml("url: 'https://a/write', token_file: /t")).expect("valid options");

@@ -135,9 +135,14 @@ fn describe_parse_error<S: Schema>(
     ConfigLoadError::Parse { path: path.into(), line, cause }
 }
 
-/// Rewords a `cause` such as `invalid u64`, which names only a Rust type, with the key on `line` of
-/// `text`. Returns `None` for any other cause.
+/// Rewords a `cause` that rejects a number on `line` of `text`, such as `invalid u64`, which names
+/// only a Rust type. Returns `None` for any other cause.
 fn explain_number(cause: &str, text: &str, line: u64) -> Option<String> {
+    // serde_json says this where a value may have any type.
+    if cause.starts_with("JSON number out of range") {
+        return Some("a whole number needs more than 64 bits; put it in quotes".into());
+    }
+
     let bits = cause.strip_prefix("invalid ")?.strip_prefix(['i', 'u'])?.split(' ').next()?;
     bits.parse::<u8>().ok()?;
 
