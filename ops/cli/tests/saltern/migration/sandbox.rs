@@ -72,7 +72,9 @@ impl MinionSandbox {
         let prelude = "export PATH=$PWD/bin:$0:$PATH TMPDIR=$PWD/tmp SALTERN_MINION_CONFIG=$PWD/minion.yaml NO_COLOR=1
             soon() { for _ in $(seq 1200); do \"$@\" && return; sleep 0.1; done; false; }";
         let mut bash = Command::new("bash");
+        // Stock Salt runs npm if it is installed, which would leave a cache in `tmp`.
         let output = bash
+            .env("NODE_DISABLE_COMPILE_CACHE", "1")
             .args(["-ec", &format!("{prelude}\n{line}")])
             .arg(programs)
             .current_dir(self.path())
