@@ -22,6 +22,7 @@ use saltern_client::ClientError;
 use saltern_fleet::jobs;
 use saltern_wire::cast;
 use saltern_wire::io::Clock;
+use saltern_wire::job::Progress;
 use saltern_wire::target::TargetKind;
 use saltern_wire::{JobId, Value};
 use std::collections::BTreeSet;
@@ -484,7 +485,9 @@ async fn wait_for_all_returns(
             if let Ok(view) = view
                 && view.value.summary.state == JobState::Done
             {
-                return view.value.missing.is_empty();
+                let mut states = view.value.returns.values().map(|returned| returned.state);
+                return view.value.missing.is_empty()
+                    && states.all(|state| state != Progress::Interrupted);
             }
 
             let age = context.clock.monotonic().saturating_sub(began);

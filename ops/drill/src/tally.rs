@@ -7,11 +7,12 @@ use crate::clients::{MasterClients, with_request_timeout};
 use crate::note::Note;
 use crate::probe::execution_log_path;
 use saltern_api_types::endpoints::{Endpoint, ShowJob};
-use saltern_api_types::{ApiError, ApiErrorCode, JobState};
+use saltern_api_types::{ApiError, ApiErrorCode, JobState, MissingMinion, ReturnView};
 use saltern_client::{Client, ClientError};
 use saltern_fleet::jobs;
+use saltern_wire::job::Progress;
 use saltern_wire::target::TargetKind;
-use saltern_wire::{JobId, Value};
+use saltern_wire::{JobId, MinionId, Value};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -108,20 +109,8 @@ async fn read_job_record(clients: &MasterClients, master: &str, jid: &str) -> Op
         let master = master.to_owned();
         match response {
             Ok(response) => {
-                let returned = response.value.returns.keys().map(ToString::to_string).collect();
-                let missing = response
-                    .value
-                    .missing
-                    .iter()
-                    .map(|missing| (missing.minion.to_string(), missing.reason.clone()));
-
-                return Some(Note::JobRecord {
-                    jid,
-                    master,
-                    known: true,
-                    returned,
-                    missing: missing.collect(),
-                });
+                let job = response.value;
+                return Some(record_of_known_job(jid, master, job.returns, job.missing));
             }
             Err(ClientError::Refused {
                 failure: ApiError { code: ApiErrorCode::NotFound, .. },
@@ -131,6 +120,7 @@ async fn read_job_record(clients: &MasterClients, master: &str, jid: &str) -> Op
                     master,
                     known: false,
                     returned: Vec::new(),
+                    failed: Vec::new(),
                     missing: Vec::new(),
                 });
             }
@@ -139,6 +129,37 @@ async fn read_job_record(clients: &MasterClients, master: &str, jid: &str) -> Op
     }
 
     None
+}
+
+/// Returns the note for the job `jid`, for which `master` reports `returns` and `missing`.
+///
+/// A minion whose job was interrupted counts as missing. That status stands in for a result that
+/// does not exist, and does not say whether the job ran.
+fn record_of_known_job(
+    jid: String,
+    master: String,
+    returns: BTreeMap<MinionId, ReturnView>,
+    missing: Vec<MissingMinion>,
+) -> Note {
+    let mut returned = Vec::new();
+    let mut failed = Vec::new();
+    let mut missing: Vec<_> =
+        missing.into_iter().map(|missing| (missing.minion.to_string(), missing.reason)).collect();
+
+    for (minion, view) in returns {
+        let output = || view.value.as_str().map_or_else(|| view.value.to_string(), str::to_owned);
+        if view.state == Progress::Interrupted {
+            missing.push((minion.to_string(), output()));
+            continue;
+        }
+
+        returned.push(minion.to_string());
+        if !view.success {
+            failed.push((minion.to_string(), output()));
+        }
+    }
+
+    Note::JobRecord { jid, master, known: true, returned, failed, missing }
 }
 
 /// Reads and then deletes the file in which `minion` logged the test jobs that it ran during the
@@ -156,8 +177,8 @@ async fn collect_execution_log(clients: &MasterClients, drill: &str, minion: &st
     }
 
     let minion = minion.to_owned();
-    match log {
-        Ok(text) => Note::Ran { minion, jobs: parse_counts(&text), failed: None },
+    match log.and_then(|text| parse_counts(&text)) {
+        Ok(jobs) => Note::Ran { minion, jobs, failed: None },
         Err(error) => Note::Ran { minion, jobs: BTreeMap::new(), failed: Some(error) },
     }
 }
@@ -179,7 +200,7 @@ async fn run_on_minion(
             .await
             .map_err(|error| error.to_string())?;
     match view.returns.values().next() {
-        Some(returned) if returned.success => {
+        Some(returned) if returned.is_complete_success() => {
             Ok(returned.value.as_str().unwrap_or_default().to_owned())
         }
         Some(returned) => Err(format!(
@@ -195,13 +216,15 @@ async fn run_on_minion(
 }
 
 /// Parses the output of `uniq -c`, a count and a jid per line, into a map from jid to count.
-/// Malformed lines are skipped.
-fn parse_counts(text: &str) -> BTreeMap<String, u64> {
-    let line = |line: &str| {
-        let (times, jid) = line.trim().split_once(' ')?;
+///
+/// Fails at a malformed line, because the job behind it would otherwise count as lost.
+fn parse_counts(text: &str) -> Result<BTreeMap<String, u64>, String> {
+    let parse = |line: &str| {
+        let (times, jid) = line.split_once(' ')?;
         Some((jid.trim().to_owned(), times.parse::<u64>().ok()?))
     };
-    text.lines().filter_map(line).collect()
+    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
+    lines.map(|line| parse(line).ok_or_else(|| format!("unexpected output {line:?}"))).collect()
 }
 
 #[cfg(test)]
@@ -209,11 +232,46 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_interrupted_job_has_no_return_but_a_failed_one_has() {
+        let returns = [
+            ("web-1", Progress::Returned, ""),
+            ("web-2", Progress::Failed, "disk full"),
+            ("web-3", Progress::Interrupted, "in doubt"),
+        ];
+        let returns = returns.map(|(minion, state, output)| {
+            let success = state == Progress::Returned;
+            let view = ReturnView {
+                value: output.into(),
+                retcode: i32::from(!success),
+                success,
+                state,
+                master: "m1".into(),
+                duration_ms: 0,
+                output_dropped: false,
+            };
+            (minion.parse().expect("a minion id"), view)
+        });
+
+        let record = record_of_known_job("j1".into(), "m1".into(), returns.into(), Vec::new());
+
+        let expected = Note::JobRecord {
+            jid: "j1".into(),
+            master: "m1".into(),
+            known: true,
+            returned: vec!["web-1".into(), "web-2".into()],
+            failed: vec![("web-2".into(), "disk full".into())],
+            missing: vec![("web-3".into(), "in doubt".into())],
+        };
+        assert_eq!(record, expected);
+    }
+
+    #[test]
     fn uniq_output_is_parsed_into_counts() {
-        let text = "      1 20261123180000000001\n      2 20261123180000000002\n\nnonsense\n";
+        let text = "      1 20261123180000000001\n      2 20261123180000000002\n\n";
         let expect =
             [("20261123180000000001".to_owned(), 1), ("20261123180000000002".to_owned(), 2)];
-        assert_eq!(parse_counts(text), BTreeMap::from(expect));
-        assert!(parse_counts("").is_empty());
+        assert_eq!(parse_counts(text), Ok(BTreeMap::from(expect)));
+        assert_eq!(parse_counts(""), Ok(BTreeMap::new()));
+        assert!(parse_counts(&format!("{text}ERROR: no output")).is_err());
     }
 }

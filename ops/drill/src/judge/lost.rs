@@ -162,6 +162,42 @@ fn find_stale_reads(notes: &[Note], acked: &[AckedWrite], lost: &mut Examples) {
 /// Compares the acknowledged test jobs with the masters' final records and with the minions' own
 /// logs of executed jobs.
 ///
+/// Returns the minions whose logs may lack jobs that they ran, each with an explanation. Such a log
+/// could not be read, or a job has failed without writing its line.
+pub(super) fn incomplete_logs(notes: &[Note]) -> BTreeMap<&str, String> {
+    let mut logs = BTreeMap::new();
+    let mut marker_jobs = BTreeSet::new();
+    let mut incomplete = BTreeMap::new();
+    for note in notes {
+        if let Note::Job { kind: JobKind::Mark, jid: Some(jid), .. } = note {
+            marker_jobs.insert(jid);
+        } else if let Note::Ran { minion, jobs, failed: None } = note {
+            logs.insert(minion, jobs);
+        } else if let Note::Ran { minion, failed: Some(error), .. } = note {
+            incomplete.insert(
+                minion.as_str(),
+                format!("cannot read the list of test jobs that minion {minion} ran: {error}"),
+            );
+        }
+    }
+
+    for note in notes {
+        let Note::JobRecord { jid, failed, .. } = note else { continue };
+        for (minion, output) in failed.iter().filter(|_| marker_jobs.contains(jid)) {
+            if logs.get(minion).is_some_and(|log| !log.contains_key(jid)) {
+                incomplete.entry(minion).or_insert_with(|| {
+                    format!(
+                        "minion {minion} cannot record the test jobs that it runs; job {jid} \
+                         failed with: {output}"
+                    )
+                });
+            }
+        }
+    }
+
+    incomplete
+}
+
 /// Adds lost jobs and returns to `lost`, repeated executions to `duplicated`, and everything that
 /// could not be checked to `unknown`. Returns the counts of jobs and returns.
 pub(super) fn check_jobs(
@@ -171,21 +207,18 @@ pub(super) fn check_jobs(
     unknown: &mut Vec<String>,
 ) -> Counts {
     let mut counts = Counts::default();
+    let incomplete = incomplete_logs(notes);
+    unknown.extend(incomplete.values().cloned());
 
     // Index the minions' logs by minion and jid, and report jobs that ran more than once.
-    // A `Ran` note is one minion's log. `failed` holds the error if it could not be read.
     let mut executions: BTreeMap<(&str, &str), u64> = BTreeMap::new();
     let mut minions_with_log: BTreeSet<&str> = BTreeSet::new();
     for note in notes {
-        if let Note::Ran { minion, jobs, failed } = note {
-            if let Some(error) = failed {
-                unknown.push(format!(
-                    "cannot read the list of test jobs that minion {minion} ran: {error}"
-                ));
-                continue;
+        if let Note::Ran { minion, jobs, .. } = note {
+            if !incomplete.contains_key(minion.as_str()) {
+                minions_with_log.insert(minion);
             }
 
-            minions_with_log.insert(minion);
             for (jid, times) in jobs {
                 executions.insert((minion, jid), *times);
                 if *times > 1 {
@@ -202,7 +235,7 @@ pub(super) fn check_jobs(
     type Record<'a> = (&'a str, bool, &'a [String], &'a [(String, String)]);
     let mut records_by_job: BTreeMap<&str, Vec<Record<'_>>> = BTreeMap::new();
     for note in notes {
-        if let Note::JobRecord { jid, master, known, returned, missing } = note {
+        if let Note::JobRecord { jid, master, known, returned, missing, .. } = note {
             records_by_job.entry(jid).or_default().push((master, *known, returned, missing));
         }
     }

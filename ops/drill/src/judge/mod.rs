@@ -112,8 +112,8 @@ pub struct Counts {
     pub returns_due: u64,
     /// The number of returns that the masters have stored.
     pub returned: u64,
-    /// The number of expected returns that are missing because the minion never ran the job. These
-    /// do not count as lost.
+    /// The number of expected returns that are missing for a job that the minion's log does not
+    /// show. These do not count as lost.
     pub not_run: u64,
 }
 

@@ -69,7 +69,8 @@ fn job_record(jid: &str, master: &str, returned: &[&str]) -> Note {
         vec![]
     };
     let returned = returned.iter().map(|name| (*name).to_owned()).collect();
-    Note::JobRecord { jid: jid.into(), master: master.into(), known: true, returned, missing }
+    let (jid, master) = (jid.into(), master.into());
+    Note::JobRecord { jid, master, known: true, returned, failed: vec![], missing }
 }
 
 /// Returns the note with `web-1`'s own log, which gives the number of executions for each jid.
@@ -293,6 +294,7 @@ fn job_or_return_missing_on_a_master_is_lost_unless_the_job_never_ran() {
         master: "m2".into(),
         known: false,
         returned: vec![],
+        failed: vec![],
         missing: vec![],
     };
 
@@ -320,6 +322,22 @@ fn job_or_return_missing_on_a_master_is_lost_unless_the_job_never_ran() {
         (Verdict::Pass, 1),
         "a job that never ran has no return to lose"
     );
+}
+
+#[test]
+fn a_return_that_the_minions_log_does_not_confirm_is_lost_unless_the_job_failed() {
+    let mut record = job_record("j2", "m1", &["web-1"]);
+    let extra_notes = vec![job("j2", "web-1"), record.clone()];
+    assert_one_loss(successful_drill(), extra_notes, "has no record of running it");
+
+    if let Note::JobRecord { failed, .. } = &mut record {
+        failed.push(("web-1".into(), "disk full".into()));
+    }
+    let mut notes = successful_drill();
+    notes.extend([job("j2", "web-1"), record]);
+    let findings = judge_with_defaults(&notes);
+    assert_eq!((findings.verdict, findings.lost.0), (Verdict::Unknown, 0), "{findings:#?}");
+    assert!(findings.unknown[0].ends_with("j2 failed with: disk full"), "{:?}", findings.unknown);
 }
 
 #[test]

@@ -5,7 +5,7 @@
 //! from those lines, so a master that misreports its own work cannot pass.
 
 use super::ObjectiveResult;
-use super::lost::Examples;
+use super::lost::{Examples, incomplete_logs};
 use crate::note::{Note, Task};
 use crate::scenario::WorkloadKind;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,10 +25,9 @@ pub(super) fn check_workloads(
     unknown: &mut Vec<String>,
 ) -> Vec<ObjectiveResult> {
     let mut logs = Logs::new();
-    let mut has_all_logs = true;
+    let has_all_logs = incomplete_logs(notes).is_empty();
     for note in notes {
-        if let Note::Ran { minion, jobs, failed } = note {
-            has_all_logs &= failed.is_none();
+        if let Note::Ran { minion, jobs, .. } = note {
             logs.insert(minion, jobs);
         }
     }
@@ -42,7 +41,7 @@ pub(super) fn check_workloads(
                 let (measured, met) = check_tasks(*kind, &outcome.tasks, &logs, lost, duplicated);
                 (measured, Some(met && outcome.wrong_end.is_none()))
             }
-            // The check of the test jobs has already reported the log that could not be read.
+            // The check of the test jobs has already reported the incomplete log.
             Ok(_) => ("not checked".to_owned(), None),
             Err(reason) => {
                 unknown.push(format!("cannot check the drill's {name}: {reason}"));

@@ -64,7 +64,8 @@ pub fn render(report: &Report) -> String {
         (None, Verdict::Unknown) => add_case(
             "verdict",
             Some(false),
-            "the verdict is unknown because some checks were inconclusive; run the drill again",
+            "the verdict is unknown because some checks were inconclusive; fix the cause and run \
+             the drill again",
         ),
         (None, Verdict::Pass | Verdict::Missed | Verdict::Aborted) => {
             add_case("drill ran to completion", Some(true), "")

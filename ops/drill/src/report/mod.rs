@@ -314,7 +314,8 @@ pub fn follow_ups(findings: &Findings, aborted: Option<&str>) -> Vec<String> {
     }
 
     if !findings.unknown.is_empty() {
-        actions.push("Some checks were inconclusive. Run the drill again.".into());
+        actions
+            .push("Some checks were inconclusive. Fix the cause and run the drill again.".into());
     }
 
     actions

@@ -207,7 +207,7 @@ fn consistency(findings: &Findings) -> Html {
                 (counts.writes_unknown) " with an unknown outcome. "
                 "Consistent reads: " (counts.reads) ". Acknowledged jobs: " (counts.jobs) ". "
                 "Returns: " (counts.returned) " of " (counts.returns_due) " received, "
-                (counts.not_run) " missing because the minion did not run the job."
+                (counts.not_run) " missing for jobs that are not known to have run."
             }
             @if !problems.is_empty() {
                 ul {

@@ -254,7 +254,7 @@ impl Printable for DrillReportOutput {
         add_line(
             "checked",
             &format!(
-                "{} against {}, {} with {} of {} ({} never ran)",
+                "{} against {}, {} with {} of {} ({} not known to have run)",
                 plural(counts.writes, "write"),
                 plural(counts.reads, "confirmed read"),
                 plural(counts.jobs, "job"),
