@@ -260,7 +260,7 @@ pub enum Note {
         known: bool,
         /// The minions that returned.
         returned: Vec<String>,
-        /// Those of them on which the job failed, each with its output.
+        /// The minions in `returned` on which the job failed, each with the job's output.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         failed: Vec<(String, String)>,
         /// The minions that did not return, each with the reason that the master has recorded.
