@@ -38,8 +38,9 @@ fn a_file_with_the_renderer_is_decrypted_or_fails_the_pillar() {
     sandbox.assert_shell("saltern migrate assess salt --pillar-root pillar", 0, &[YES]);
     sandbox.assert_shell("salt-call state.apply && grep -x sesame out", 0, &[]);
 
+    // `rm -r` would race with the agent, which deletes its other sockets when one disappears.
     let expected = ["piped.sls:2: cannot decrypt a value", "check gpg_keydir"];
-    sandbox.assert_shell("rm -r keys; salt-call state.apply", 1, &expected);
+    sandbox.assert_shell("mv keys away; salt-call state.apply", 1, &expected);
 }
 
 #[test]
