@@ -265,6 +265,9 @@ pub enum Note {
         failed: Vec<(String, String)>,
         /// The minions that did not return, each with the reason that the master has recorded.
         missing: Vec<(String, String)>,
+        /// The minions in `missing` whose job has the status `interrupted`.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        interrupted: Vec<String>,
     },
     /// A minion's own record of how often it ran each of the drill's test jobs.
     Ran {

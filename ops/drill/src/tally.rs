@@ -122,6 +122,7 @@ async fn read_job_record(clients: &MasterClients, master: &str, jid: &str) -> Op
                     returned: Vec::new(),
                     failed: Vec::new(),
                     missing: Vec::new(),
+                    interrupted: Vec::new(),
                 });
             }
             Err(_) => tokio::time::sleep(Duration::from_millis(300)).await,
@@ -131,10 +132,11 @@ async fn read_job_record(clients: &MasterClients, master: &str, jid: &str) -> Op
     None
 }
 
-/// Returns the note for the job `jid`, for which `master` reports `returns` and `missing`.
+/// Converts what `master` knows about the job `jid` into a [`Note::JobRecord`]. `returns` has the
+/// stored outcomes, and `missing` the targeted minions that have none.
 ///
-/// A minion whose job was interrupted counts as missing. That status stands in for a result that
-/// does not exist, and does not say whether the job ran.
+/// A minion whose job was interrupted counts as missing. That outcome only stands in for a result,
+/// and does not say whether the job ran.
 fn record_of_known_job(
     jid: String,
     master: String,
@@ -143,6 +145,7 @@ fn record_of_known_job(
 ) -> Note {
     let mut returned = Vec::new();
     let mut failed = Vec::new();
+    let mut interrupted = Vec::new();
     let mut missing: Vec<_> =
         missing.into_iter().map(|missing| (missing.minion.to_string(), missing.reason)).collect();
 
@@ -150,6 +153,7 @@ fn record_of_known_job(
         let output = || view.value.as_str().map_or_else(|| view.value.to_string(), str::to_owned);
         if view.state == Progress::Interrupted {
             missing.push((minion.to_string(), output()));
+            interrupted.push(minion.to_string());
             continue;
         }
 
@@ -159,7 +163,7 @@ fn record_of_known_job(
         }
     }
 
-    Note::JobRecord { jid, master, known: true, returned, failed, missing }
+    Note::JobRecord { jid, master, known: true, returned, failed, missing, interrupted }
 }
 
 /// Reads and then deletes the file in which `minion` logged the test jobs that it ran during the
@@ -261,6 +265,7 @@ mod tests {
             returned: vec!["web-1".into(), "web-2".into()],
             failed: vec![("web-2".into(), "disk full".into())],
             missing: vec![("web-3".into(), "in doubt".into())],
+            interrupted: vec!["web-3".into()],
         };
         assert_eq!(record, expected);
     }

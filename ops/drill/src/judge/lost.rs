@@ -159,9 +159,6 @@ fn find_stale_reads(notes: &[Note], acked: &[AckedWrite], lost: &mut Examples) {
     }
 }
 
-/// Compares the acknowledged test jobs with the masters' final records and with the minions' own
-/// logs of executed jobs.
-///
 /// Returns the minions whose logs may lack jobs that they ran, each with an explanation. Such a log
 /// could not be read, or a job has failed without writing its line.
 pub(super) fn incomplete_logs(notes: &[Note]) -> BTreeMap<&str, String> {
@@ -198,6 +195,9 @@ pub(super) fn incomplete_logs(notes: &[Note]) -> BTreeMap<&str, String> {
     incomplete
 }
 
+/// Compares the acknowledged test jobs with the masters' final records and with the minions' own
+/// logs of executed jobs.
+///
 /// Adds lost jobs and returns to `lost`, repeated executions to `duplicated`, and everything that
 /// could not be checked to `unknown`. Returns the counts of jobs and returns.
 pub(super) fn check_jobs(
@@ -234,9 +234,11 @@ pub(super) fn check_jobs(
     // that returned, missing minions with their reasons).
     type Record<'a> = (&'a str, bool, &'a [String], &'a [(String, String)]);
     let mut records_by_job: BTreeMap<&str, Vec<Record<'_>>> = BTreeMap::new();
+    let mut interruptions = BTreeSet::new();
     for note in notes {
-        if let Note::JobRecord { jid, master, known, returned, missing, .. } = note {
+        if let Note::JobRecord { jid, master, known, returned, missing, interrupted, .. } = note {
             records_by_job.entry(jid).or_default().push((master, *known, returned, missing));
+            interruptions.extend(interrupted.iter().map(|minion| (minion, jid)));
         }
     }
 
@@ -285,7 +287,8 @@ pub(super) fn check_jobs(
                 continue;
             }
 
-            // Otherwise the return is lost if some master has it or the minion ran the job.
+            // Otherwise the return is lost if some master has it or the minion ran the job. An
+            // interrupted job may have ended before it had a result.
             let reason = records
                 .iter()
                 .flat_map(|(.., missing)| missing.iter())
@@ -296,12 +299,17 @@ pub(super) fn check_jobs(
                 lost.add(format!(
                     "only some masters have the return of minion {minion} for job {jid}: {reason}"
                 ));
-            } else if executions.contains_key(&(minion.as_str(), jid.as_str())) {
+            } else if !executions.contains_key(&(minion.as_str(), jid.as_str())) {
+                counts.not_run += 1;
+            } else if interruptions.contains(&(minion, jid)) {
+                unknown.push(format!(
+                    "cannot check job {jid}, which started on minion {minion} and was \
+                     interrupted: {reason}"
+                ));
+            } else {
                 lost.add(format!(
                     "minion {minion} ran job {jid}, but no master has its return: {reason}"
                 ));
-            } else {
-                counts.not_run += 1;
             }
         }
     }

@@ -377,20 +377,22 @@ fn check_revocations(notes: &[Note]) -> (Option<u64>, Vec<String>) {
         });
         longest = Some(served.max().unwrap_or(0).max(longest.unwrap_or(0)));
 
-        // The minion must not have returned any job that was submitted during that time.
+        // The minion must not have been given any job that was submitted during that time.
         let jobs = notes.iter().filter_map(|note| {
             let Note::Job { kind: JobKind::Revoked, jid, .. } = note else { return None };
             jid.as_ref()
         });
 
         for jid in jobs {
-            let has_returned = notes.iter().any(|note| {
-                let Note::JobRecord { jid: other, returned, .. } = note else { return false };
-                other == jid && returned.contains(minion)
+            let was_given = notes.iter().any(|note| {
+                let Note::JobRecord { jid: other, returned, interrupted, .. } = note else {
+                    return false;
+                };
+                other == jid && (returned.contains(minion) || interrupted.contains(minion))
             });
-            if has_returned {
+            if was_given {
                 violations.push(format!(
-                    "minion {minion} returned a result for job {jid} although its key was rejected"
+                    "minion {minion} was given job {jid} although its key was rejected"
                 ));
             }
         }

@@ -70,7 +70,15 @@ fn job_record(jid: &str, master: &str, returned: &[&str]) -> Note {
     };
     let returned = returned.iter().map(|name| (*name).to_owned()).collect();
     let (jid, master) = (jid.into(), master.into());
-    Note::JobRecord { jid, master, known: true, returned, failed: vec![], missing }
+    Note::JobRecord {
+        jid,
+        master,
+        known: true,
+        returned,
+        failed: vec![],
+        missing,
+        interrupted: vec![],
+    }
 }
 
 /// Returns the note with `web-1`'s own log, which gives the number of executions for each jid.
@@ -296,6 +304,7 @@ fn job_or_return_missing_on_a_master_is_lost_unless_the_job_never_ran() {
         returned: vec![],
         failed: vec![],
         missing: vec![],
+        interrupted: vec![],
     };
 
     assert_one_loss(
@@ -338,6 +347,22 @@ fn a_return_that_the_minions_log_does_not_confirm_is_lost_unless_the_job_failed(
     let findings = judge_with_defaults(&notes);
     assert_eq!((findings.verdict, findings.lost.0), (Verdict::Unknown, 0), "{findings:#?}");
     assert!(findings.unknown[0].ends_with("j2 failed with: disk full"), "{:?}", findings.unknown);
+}
+
+#[test]
+fn an_interrupted_job_is_not_lost_but_makes_the_verdict_unknown_if_it_started() {
+    let mut record = job_record("j2", "m1", &[]);
+    if let Note::JobRecord { interrupted, .. } = &mut record {
+        interrupted.push("web-1".into());
+    }
+    let mut notes = successful_drill();
+    notes.extend([job("j2", "web-1"), record]);
+    assert_eq!(judge_with_defaults(&notes).verdict, Verdict::Pass);
+
+    notes.push(execution_log(&[("j2", 1)]));
+    let findings = judge_with_defaults(&notes);
+    assert_eq!((findings.verdict, findings.lost.0), (Verdict::Unknown, 0), "{findings:#?}");
+    assert!(findings.unknown[0].contains("was interrupted"), "{:?}", findings.unknown);
 }
 
 #[test]
