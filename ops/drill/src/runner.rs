@@ -321,9 +321,16 @@ impl DrillRunner {
     /// Collects the final state of every test job of the drill, both from the masters and from the
     /// minions' own logs, and appends it to the notes in `outcome`.
     pub async fn tally(&self, outcome: &mut DrillOutcome) {
-        let notes =
-            tally::collect_job_results(&self.clients, &self.drill, &outcome.notes, &self.canaries)
-                .await;
+        let run_time = Duration::from_millis(self.scenario.probes.mark_runs_ms);
+        let notes = tally::collect_job_results(
+            &self.clients,
+            self.clock.as_ref(),
+            &self.drill,
+            &outcome.notes,
+            &self.canaries,
+            run_time,
+        )
+        .await;
         outcome.notes.extend(notes);
     }
 

@@ -10,6 +10,7 @@ use saltern_api_types::endpoints::{Endpoint, ShowJob};
 use saltern_api_types::{ApiError, ApiErrorCode, JobState, MissingMinion, ReturnView};
 use saltern_client::{Client, ClientError};
 use saltern_fleet::jobs;
+use saltern_wire::io::Clock;
 use saltern_wire::job::Progress;
 use saltern_wire::target::TargetKind;
 use saltern_wire::{JobId, MinionId, Value};
@@ -29,17 +30,20 @@ const ATTEMPTS: u32 = 3;
 /// The pause between two checks of the test jobs that are still open.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The number of checks in a row that may find no further job ended, before the wait is given up.
-const IDLE_POLLS_MAX: u32 = 15;
+/// How long no further job may end before the wait is given up, in addition to a job's run time.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Collects the final results of a drill's test jobs. Returns each master's record of every
 /// acknowledged job in `notes`, followed by the log of executed jobs from each of `canaries`, the
-/// minions that received them. `drill` is the drill's id.
+/// minions that received them. `drill` is the drill's id, and `run_time` is how long each of its
+/// marker jobs runs.
 pub async fn collect_job_results(
     clients: &MasterClients,
+    clock: &dyn Clock,
     drill: &str,
     notes: &[Note],
     canaries: &[String],
+    run_time: Duration,
 ) -> Vec<Note> {
     let jids: Vec<&String> = notes
         .iter()
@@ -49,7 +53,7 @@ pub async fn collect_job_results(
         })
         .collect();
 
-    await_open_jobs(clients, &jids).await;
+    await_open_jobs(clients, clock, &jids, run_time + IDLE_TIMEOUT).await;
 
     // Query the masters concurrently, each for one job after another.
     let by_master = clients.names().into_iter().map(|master| {
@@ -72,18 +76,23 @@ pub async fn collect_job_results(
     records
 }
 
-/// Waits for those of the jobs `jids` that are still open, as long as some of them keep ending. A
-/// slow canary may have a backlog, whose returns would otherwise count as lost.
-async fn await_open_jobs(clients: &MasterClients, jids: &[&String]) {
+/// Waits for those of the jobs `jids` that are still open, until none has ended for
+/// `idle_timeout`. A slow canary may have a backlog, whose returns would otherwise count as lost.
+async fn await_open_jobs(
+    clients: &MasterClients,
+    clock: &dyn Clock,
+    jids: &[&String],
+    idle_timeout: Duration,
+) {
     let mut client = clients.any();
     let mut awaited: Vec<JobId> = jids.iter().filter_map(|jid| jid.parse().ok()).collect();
 
-    let mut idle_polls = 0;
-    while idle_polls < IDLE_POLLS_MAX {
+    let mut deadline = clock.monotonic() + idle_timeout;
+    while clock.monotonic() < deadline {
         let mut open = Vec::new();
         for &jid in &awaited {
             let view = with_request_timeout(REQUEST_TIMEOUT, jobs::look_up(&mut client, jid)).await;
-            if view.is_ok_and(|view| view.summary.state != JobState::Done) {
+            if !view.is_ok_and(|view| view.summary.state == JobState::Done) {
                 open.push(jid);
             }
         }
@@ -91,7 +100,9 @@ async fn await_open_jobs(clients: &MasterClients, jids: &[&String]) {
             return;
         }
 
-        idle_polls = if open.len() < awaited.len() { 0 } else { idle_polls + 1 };
+        if open.len() < awaited.len() {
+            deadline = clock.monotonic() + idle_timeout;
+        }
         awaited = open;
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -160,7 +160,8 @@ fn find_stale_reads(notes: &[Note], acked: &[AckedWrite], lost: &mut Examples) {
 }
 
 /// Returns the minions whose logs may lack jobs that they ran, each with an explanation. Such a log
-/// could not be read, or a job has failed without writing its line.
+/// could not be read, a job has failed without writing its line, or the log was deleted during the
+/// drill.
 pub(super) fn incomplete_logs(notes: &[Note]) -> BTreeMap<&str, String> {
     let mut logs = BTreeMap::new();
     let mut marker_jobs = BTreeSet::new();
@@ -178,10 +179,20 @@ pub(super) fn incomplete_logs(notes: &[Note]) -> BTreeMap<&str, String> {
         }
     }
 
+    let is_unrecorded = |minion, jid| logs.get(minion).is_some_and(|log| !log.contains_key(jid));
+    let mut first_returns = BTreeMap::new();
     for note in notes {
-        let Note::JobRecord { jid, failed, .. } = note else { continue };
-        for (minion, output) in failed.iter().filter(|_| marker_jobs.contains(jid)) {
-            if logs.get(minion).is_some_and(|log| !log.contains_key(jid)) {
+        let Note::JobRecord { jid, returned, failed, .. } = note else { continue };
+        if !marker_jobs.contains(jid) {
+            continue;
+        }
+
+        for minion in returned {
+            let first = first_returns.entry(minion).or_insert(jid);
+            *first = jid.min(first);
+        }
+        for (minion, output) in failed {
+            if is_unrecorded(minion, jid) {
                 incomplete.entry(minion).or_insert_with(|| {
                     format!(
                         "minion {minion} cannot record the test jobs that it runs; job {jid} \
@@ -189,6 +200,18 @@ pub(super) fn incomplete_logs(notes: &[Note]) -> BTreeMap<&str, String> {
                     )
                 });
             }
+        }
+    }
+
+    // A deleted log begins again with the next job, so it lacks the first one.
+    for (minion, jid) in first_returns {
+        if is_unrecorded(minion, jid) {
+            incomplete.entry(minion).or_insert_with(|| {
+                format!(
+                    "the record of test jobs on minion {minion} lacks the first job, {jid}; a \
+                     reboot may have emptied /tmp"
+                )
+            });
         }
     }
 

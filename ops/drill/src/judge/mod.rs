@@ -230,19 +230,26 @@ pub fn judge(
     findings.objectives = evaluate_objectives(objectives, &findings, was_injected);
     findings.objectives.extend(workloads);
     findings.objectives.extend(objectives.undone_ms.map(|limit| check_lock_outs(notes, limit)));
-    findings.verdict = verdict(&findings, aborted, ran_to_end);
+    findings.verdict = verdict(&findings, objectives, aborted, ran_to_end);
     findings
 }
 
 /// Decides a drill's verdict from its measurements. `aborted` is the reason if it was aborted.
 /// `is_complete` is whether it got as far as injecting its faults and collecting the final job
 /// results.
-fn verdict(findings: &Findings, aborted: Option<&AbortReason>, is_complete: bool) -> Verdict {
+fn verdict(
+    findings: &Findings,
+    objectives: &Objectives,
+    aborted: Option<&AbortReason>,
+    is_complete: bool,
+) -> Verdict {
     let missed = findings.objectives.iter().any(|objective| objective.met == Some(false))
         || !findings.violations.is_empty();
     match aborted {
         // Lost or duplicated data takes precedence, even if the drill was aborted.
-        _ if findings.lost.0 > 0 || findings.duplicated.0 > 0 => Verdict::Missed,
+        _ if findings.lost.0 > objectives.lost || findings.duplicated.0 > objectives.duplicated => {
+            Verdict::Missed
+        }
         Some(_) => Verdict::Aborted,
         None if missed => Verdict::Missed,
         None if !is_complete

@@ -359,10 +359,33 @@ fn an_interrupted_job_is_not_lost_but_makes_the_verdict_unknown_if_it_started() 
     notes.extend([job("j2", "web-1"), record]);
     assert_eq!(judge_with_defaults(&notes).verdict, Verdict::Pass);
 
-    notes.push(execution_log(&[("j2", 1)]));
+    notes.push(execution_log(&[("j1", 1), ("j2", 1)]));
     let findings = judge_with_defaults(&notes);
     assert_eq!((findings.verdict, findings.lost.0), (Verdict::Unknown, 0), "{findings:#?}");
     assert!(findings.unknown[0].contains("was interrupted"), "{:?}", findings.unknown);
+}
+
+#[test]
+fn a_log_that_was_deleted_during_the_drill_makes_the_verdict_unknown() {
+    let mut notes = successful_drill();
+    notes.retain(|note| !matches!(note, Note::Ran { .. }));
+    notes.extend([
+        job("j2", "web-1"),
+        job_record("j2", "m1", &["web-1"]),
+        execution_log(&[("j2", 1)]),
+    ]);
+    let findings = judge_with_defaults(&notes);
+    assert_eq!((findings.verdict, findings.lost.0), (Verdict::Unknown, 0), "{findings:#?}");
+    assert!(findings.unknown[0].contains("lacks the first job, j1"), "{:?}", findings.unknown);
+}
+
+#[test]
+fn a_loss_within_the_objective_passes() {
+    let mut notes = successful_drill();
+    notes.extend([job("j2", "web-1"), job_record("j2", "m1", &["web-1"])]);
+    let objectives = Objectives { lost: 1, ..objectives() };
+    let findings = judge(&objectives, &notes, &BTreeSet::from(["m1".to_owned()]), None);
+    assert_eq!((findings.verdict, findings.lost.0), (Verdict::Pass, 1), "{findings:#?}");
 }
 
 #[test]
