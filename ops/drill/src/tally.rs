@@ -30,7 +30,7 @@ const ATTEMPTS: u32 = 3;
 /// The pause between two checks of the test jobs that are still open.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long no further job may end before the wait is given up, in addition to a job's run time.
+/// How long the drill waits for the next open test job to end. A marker job's run time is added.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Collects the final results of a drill's test jobs. Returns each master's record of every
