@@ -5,7 +5,9 @@
 //! plus a small constant.
 //!
 //! Sizes rise and fall as logs are compacted, so their level is the 90th percentile. It hardly
-//! depends on where a cycle begins, provided that a third holds a whole cycle. Counts jump briefly
+//! depends on where a cycle begins, provided that a third holds a whole cycle. A size counts only
+//! if it lasts for half a minute. A compaction or a new snapshot holds a second copy of a table for
+//! some seconds, and how often that is sampled depends on the machine's load. Counts jump briefly
 //! with each fault, so their level is the median.
 
 use super::Violation;
@@ -21,6 +23,9 @@ pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// ten minutes between two garbage collections of a git repository.
 const SAMPLES_MIN: usize = 360;
 
+/// The number of consecutive samples for which a size must last, which take half a minute.
+const LASTING_SAMPLES: usize = 6;
+
 /// The unit of a resource, which determines how it is judged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Unit {
@@ -31,13 +36,14 @@ enum Unit {
 impl Unit {
     /// Returns the level of `samples`, or 0 if there are none.
     fn level(self, samples: &[u64]) -> u64 {
-        let percentile = match self {
-            Self::Kib => 90,
-            Self::Count => 50,
+        let (window, percentile) = match self {
+            Self::Kib => (LASTING_SAMPLES, 90),
+            Self::Count => (1, 50),
         };
-        let mut sorted = samples.to_vec();
-        sorted.sort_unstable();
-        sorted.get(sorted.len() * percentile / 100).copied().unwrap_or_default()
+        let mut lasting: Vec<u64> =
+            samples.windows(window).filter_map(|values| values.iter().min().copied()).collect();
+        lasting.sort_unstable();
+        lasting.get(lasting.len() * percentile / 100).copied().unwrap_or_default()
     }
 
     /// Returns the growth that is allowed besides the tenth, because small values vary by more.
@@ -136,6 +142,19 @@ mod tests {
         assert_eq!(judge(360, |n| n.min(150), |_| 50), Verdict::Pass);
         assert_eq!(judge(360, |n| n % 100, |_| 50), Verdict::Pass);
         assert_eq!(judge(360, |_| 100, |n| if n > 340 { 500 } else { 50 }), Verdict::Pass);
+    }
+
+    #[test]
+    fn copies_that_take_longer_on_a_busy_machine_are_no_leak_and_hide_none() {
+        /// Returns the size of a copy that is in a fourteenth of the samples, and in two sevenths
+        /// of those of the last third.
+        fn copy_mib(number: u64) -> u64 {
+            let is_copying = if number < 240 { number % 14 < 1 } else { number % 7 < 2 };
+            if is_copying { 64 } else { 0 }
+        }
+
+        assert_eq!(judge(360, |n| 80 + copy_mib(n), |_| 50), Verdict::Pass);
+        assert_eq!(judge(360, |n| 80 + copy_mib(n) + n / 8, |_| 50), Verdict::Fail);
     }
 
     #[test]
