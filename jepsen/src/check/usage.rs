@@ -23,7 +23,8 @@ pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// ten minutes between two garbage collections of a git repository.
 const SAMPLES_MIN: usize = 360;
 
-/// The number of consecutive samples for which a size must last, which take half a minute.
+/// The number of consecutive samples in about half a minute. Of each such series of sizes only the
+/// smallest counts, so that a brief peak is not taken for growth.
 const LASTING_SAMPLES: usize = 6;
 
 /// The unit of a resource, which determines how it is judged.
@@ -34,7 +35,7 @@ enum Unit {
 }
 
 impl Unit {
-    /// Returns the level of `samples`, or 0 if there are none.
+    /// Returns the level of `samples`, or 0 if there are too few.
     fn level(self, samples: &[u64]) -> u64 {
         let (window, percentile) = match self {
             Self::Kib => (LASTING_SAMPLES, 90),
