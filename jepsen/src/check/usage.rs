@@ -35,7 +35,11 @@ enum Unit {
 }
 
 impl Unit {
-    /// Returns the level of `samples`, or 0 if there are too few.
+    /// Returns one value that stands for consecutive `samples`: the median of counts, or the 90th
+    /// percentile of the sizes that lasted for half a minute.
+    ///
+    /// It is 0 if there is no count, or less than half a minute of sizes. Such a short run gets the
+    /// verdict unknown.
     fn level(self, samples: &[u64]) -> u64 {
         let (window, percentile) = match self {
             Self::Kib => (LASTING_SAMPLES, 90),
