@@ -10,6 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+/// The case that records the names in Salt's Jinja2 and Python. Our engine is not asked, because it
+/// would answer for the libraries of this machine.
+const NAMES_CASE: &str = "jinja/names.case";
+
 /// A question, and the answers of both releases of Salt.
 struct Case {
     question: Value,
@@ -27,7 +31,8 @@ fn results_match_the_recorded_results_of_salt() {
     let mut answer_count = 0;
 
     // Run every case, and collect the differences under the key "<case> <answer number>".
-    for path in children(&root).iter().flat_map(|group| children(group)) {
+    let paths = children(&root).into_iter().flat_map(|group| children(&group));
+    for path in paths.filter(|path| !path.ends_with(NAMES_CASE)) {
         let name =
             path.strip_prefix(&root).expect("below").with_extension("").display().to_string();
         let case = parse_case(&fs::read_to_string(&path).expect("a case"));
@@ -76,7 +81,6 @@ fn results_match_the_recorded_results_of_salt() {
     );
 }
 
-/// The case `jinja/names` records what the real library has.
 #[test]
 fn each_filter_test_global_and_method_of_jinja_has_a_case() {
     let root = salt_reference_path("cases");
@@ -90,7 +94,7 @@ fn each_filter_test_global_and_method_of_jinja_has_a_case() {
             .any(|rest| !rest.starts_with(|c: char| c.is_alphanumeric() || c == '_'))
     };
 
-    let names = &read(root.join("jinja/names.case")).answer["data"][0];
+    let names = &read(root.join(NAMES_CASE)).answer["data"][0];
     let mut missing = Vec::new();
     for (kind, prefix) in [("filters", "|"), ("tests", " is "), ("globals", ""), ("methods", ".")] {
         for name in text(&names[kind]).split(' ') {
